@@ -13,6 +13,7 @@ use std::{path::Path, process::Command, time::Duration};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 use tako_checkers::Answer;
+use tako_types::{Clock as _, SystemClock};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -255,11 +256,13 @@ async fn look(
     for node in &cluster.nodes {
         let replica = Replica::new(node);
         for (key, revived) in keys.iter().zip(&mut revived) {
-            let answer = replicas::answer(replica.vote(key).await?.as_ref());
+            let answer =
+                replicas::answer(replica.vote(key).await?.as_ref(), SystemClock.now_micros());
             *revived |= matches!(answer, Answer::Found { .. });
         }
         for (key, lost) in others.iter().zip(&mut lost) {
-            let answer = replicas::answer(replica.vote(key).await?.as_ref());
+            let answer =
+                replicas::answer(replica.vote(key).await?.as_ref(), SystemClock.now_micros());
             *lost |= !matches!(answer, Answer::Found { value: 1, .. });
         }
     }

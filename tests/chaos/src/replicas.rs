@@ -109,31 +109,32 @@ impl Replica {
     }
 }
 
-/// Answer that a client would get for this record now.
+/// Answer that a client would get for this record at the time `now_micros`.
 #[must_use]
-pub fn answer(record: Option<&Record>) -> Answer {
+pub fn answer(record: Option<&Record>, now_micros: u64) -> Answer {
     let Some(record) = record else { return Answer::Absent { version: None } };
     let version = Version::new(record.version().micros, record.version().origin);
-    if record.is_live_at(SystemClock.now_micros()) {
+    if record.is_live_at(now_micros) {
         Answer::Found { value: number(&record.value()), version }
     } else {
         Answer::Absent { version: Some(version) }
     }
 }
 
-/// Collects the answers of every single node for every key.
+/// Collects the answers of every single node for every key. All answers are as of one moment, because a
+/// value that expires between two nodes would look like a difference.
 ///
 /// # Errors
 /// A node does not answer.
 pub async fn dumps(cluster: &Cluster, notes: &Notes, keys: &[String]) -> anyhow::Result<Vec<Dump>> {
     let mut dumps = Vec::new();
+    let (asked_at, now_micros) = (notes.micros(), SystemClock.now_micros());
     for node in &cluster.nodes {
         let replica = Replica::new(node);
-        let mut dump =
-            Dump { replica: node.id.clone(), asked_at: notes.micros(), ..Dump::default() };
+        let mut dump = Dump { replica: node.id.clone(), asked_at, ..Dump::default() };
         for key in keys {
             let record = replica.vote(key).await?;
-            dump.answers.insert(key.clone(), answer(record.as_ref()));
+            dump.answers.insert(key.clone(), answer(record.as_ref(), now_micros));
         }
         let status =
             cluster.own_status(node).await.with_context(|| format!("{} is gone", node.id))?;
