@@ -41,14 +41,16 @@ pub(super) fn sort_due(due: &mut Due, row: DueRow, stored: Option<Bytes>, gather
 }
 
 /// Time after which a record may be purged; `None` if it never expires.
+///
+/// A version can be ahead of the clocks. Its record stays until they have passed it, because it hides lower ones.
 fn due_at(record: &Record, grace: Duration, now_micros: u64) -> Option<u64> {
     let grace = u64::try_from(grace.as_micros()).unwrap_or(u64::MAX);
     let from = match (record.kind(), record.head().expires_at_micros) {
-        (Kind::Tombstone, _) => now_micros.max(record.version().micros),
+        (Kind::Tombstone, _) => now_micros,
         (Kind::Value, 0) => return None,
         (Kind::Value, expires) => now_micros.max(expires),
     };
-    Some(from.saturating_add(grace))
+    Some(from.max(record.version().micros).saturating_add(grace))
 }
 
 /// The step's batch. If `records` lacks some gathered entries, the coverage of their holders ends

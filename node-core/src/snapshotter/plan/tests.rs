@@ -124,3 +124,13 @@ fn a_replica_is_told_exactly_the_keys_it_lacks() {
     gathered.fetched(&of(&[&record("a", 6, Kind::Tombstone), &both]));
     assert_eq!(gathered.missed(&NodeId::new("n1")), Some(vec![key("a").digest()]));
 }
+
+#[test]
+fn nothing_is_purged_before_the_clocks_have_passed_its_version() {
+    let version = Version { micros: 9_000_000, origin: 1 };
+    for (kind, expires_at_micros) in [(Kind::Tombstone, 0), (Kind::Value, 2_000)] {
+        let head = RecordHead { version, kind, expires_at_micros, flags: 0 };
+        let record = Record::encode(&key("a"), head, None, b"");
+        assert_eq!(due_at(&record, Duration::from_secs(1), 1_000), Some(10_000_000), "{kind:?}");
+    }
+}
