@@ -1,21 +1,24 @@
 #!/usr/bin/env bash
 # Compares transactions on a segment with dqlite, SQLite and Litestream, on this machine and in turn.
 #
-# 1. Commits of one row with 1 KiB by one client: three Tako nodes, three dqlite nodes, and SQLite on a file with a
-#    sync for each commit. Prints the median time of a commit, and its ratio to Tako's.
+# 1. Commits of one row, by one client and by many: three Tako nodes, three dqlite nodes, and SQLite on a file
+#    with a sync for each commit. All use the table of dqlite's benchmark, with random keys of 32 bytes.
+#    dqlite's client talks to the leader. So Tako is asked at the segment's writer, and also through a proxy.
 # 2. Lost commits after the writer is killed and its disk is gone: Tako goes on with the other two nodes, SQLite is
 #    restored from the folder to which Litestream copied it.
 #
 #   loadtest/sql.sh
 #
-# ROUNDS=N (default: 3) and SECONDS_EACH=N (default: 5) set the length. TAKO=PROGRAM replaces the program that is
+# ROUNDS=N (default: 3) and SECONDS_EACH=N (default: 5) set the length, VALUE_BYTES=N (default: 256) that of a row.
+# TAKO=PROGRAM replaces the program that is
 # otherwise built here. Peers that are not installed are skipped: `dqlite-benchmark` (Debian's go-dqlite) and
-# `litestream` (conda-forge). Needs curl and python3.
+# `litestream` (conda-forge). Needs wrk, curl and python3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tako=$(realpath "${TAKO:-target/release/tako}")
 [[ -n ${TAKO:-} ]] || cargo build --quiet --release --package tako
 rounds=${ROUNDS:-3} seconds=${SECONDS_EACH:-5}
+export VALUE_BYTES=${VALUE_BYTES:-256} TABLE='CREATE TABLE IF NOT EXISTS t (key TEXT, value TEXT, UNIQUE(key))'
 folder=$(mktemp -d)
 pids=()
 stop() {
@@ -38,10 +41,10 @@ print(*(one.getsockname()[1] for one in held))' "$1"
 
 # Commits rows until the time is over. Prints the number of commits, and their median time in milliseconds.
 cat > "$folder/commit.py" << 'END'
-import http.client, sqlite3, statistics, sys, time
+import http.client, os, sqlite3, statistics, sys, time
 
 kind, place, seconds = sys.argv[1], sys.argv[2], float(sys.argv[3])
-row = "INSERT INTO t (x) VALUES ('{}')".format("x" * 1024)
+half = int(os.environ["VALUE_BYTES"]) // 2
 if kind == "tako":
     connection = http.client.HTTPConnection("127.0.0.1", int(place))
 
@@ -59,15 +62,33 @@ else:
         database.execute(sql)
         return True
 
-run("CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, x)")
+run(os.environ["TABLE"])
 times, end = [], time.monotonic() + seconds
 while time.monotonic() < end:
+    row = f"INSERT INTO t VALUES ('{os.urandom(16).hex()}', '{os.urandom(half // 2).hex()}{'x' * half}')"
     begun = time.monotonic()
     if not run(row):
         continue
     times.append(1000 * (time.monotonic() - begun))
     print(len(times), file=sys.stderr, flush=True)
 print(len(times), round(statistics.median(times), 2))
+END
+
+cat > "$folder/commit.lua" << 'END'
+local half = tonumber(os.getenv("VALUE_BYTES")) / 2
+local function random(length)
+    local parts = {}
+    for at = 1, length / 8 do parts[at] = bit.tohex(math.random(0, 0xffffffff)) end
+    return table.concat(parts)
+end
+math.randomseed(os.time())
+function request()
+    local script = '{"sql": "INSERT INTO t VALUES (?, ?)", "params": ["%s", "%s"]}'
+    return wrk.format("POST", nil, nil, script:format(random(32), random(half) .. ("x"):rep(half)))
+end
+function done(summary, latency)
+    print(("%d %.2f"):format(summary.requests - summary.errors.status, latency:percentile(50) / 1000))
+end
 END
 
 start_tako() {
@@ -85,13 +106,13 @@ END
     pids+=($!)
     until curl -sf "http://127.0.0.1:$proxy/readyz" > /dev/null; do sleep 0.1; done
 }
-of_dqlite() { # prints the median of one round
+of_dqlite() { # CLIENTS; prints the number of commits and their median time
     local one two three
     read -r one two three < <(ports 3)
     rm -rf "$folder"/dqlite*
     local all=127.0.0.1:$one,127.0.0.1:$two,127.0.0.1:$three nodes=()
     dqlite-benchmark --dir "$folder/dqlite1" --db "127.0.0.1:$one" --driver --cluster "$all" --duration "$seconds" \
-        > "$folder/dqlite.log" 2>&1 &
+        --workers "$1" --value-size "$VALUE_BYTES" > "$folder/dqlite.log" 2>&1 &
     local driver=$!
     sleep 1
     for port in $two $three; do
@@ -112,34 +133,46 @@ print(len(times), round(statistics.median(times), 2) if times else "-")
 END
 }
 
+of_tako() { # PORT CLIENTS; begins with an empty database, as the peers do
+    curl -sf -X PUT "http://127.0.0.1:$1/segments/bench" -d ''
+    curl -sf "http://127.0.0.1:$1/sql/bench" -d "$TABLE" > /dev/null
+    wrk -t1 -c"$2" -d"$seconds" -s "$folder/commit.lua" "http://127.0.0.1:$1/sql/bench" | tail -n 1
+}
+show() { # NAME 'COUNT MEDIAN'
+    printf '%-36s %6d/s  p50 %s ms\n' "$1" $((${2% *} / seconds)) "${2#* }"
+}
+changes() { # HTTP PORT
+    curl -sf "http://127.0.0.1:$1/metrics" | awk '$1 == "tako_changes_made_total" { print $2 }'
+}
+
 start_tako
-echo "== commits of one row by one client: number in $seconds s, median in ms"
+curl -sf "http://127.0.0.1:$proxy/sql/bench" -d "$TABLE" > /dev/null
+# The writer is the node that makes the changes.
+read -r _ writer direct < <(for n in 1 2 3; do port=http$n && echo "$(changes "${!port}") n$n ${!port}"; done | sort -rn)
 for round in $(seq "$rounds"); do
-    read -r tako_count tako_time < <(python3 "$folder/commit.py" tako "$proxy" "$seconds" 2> /dev/null)
-    line="round $round: Tako, three nodes: $tako_count, $tako_time"
+    echo "== commits of one row, round $round"
+    show 'Tako, 1 client' "$(of_tako "$direct" 1)"
+    show 'Tako, 1 client, through a proxy' "$(of_tako "$proxy" 1)"
+    show 'Tako, 64 clients' "$(of_tako "$direct" 64)"
+    show 'Tako, 64 clients, through a proxy' "$(of_tako "$proxy" 64)"
+    # Tako's last steps must not slow the peers down.
+    sleep 12
     rm -f "$folder"/file.db*
-    read -r count time < <(python3 "$folder/commit.py" sqlite "$folder/file.db" "$seconds" 2> /dev/null)
-    line+="; SQLite, one disk: $count, $time"
+    show 'SQLite, one disk, 1 client' "$(python3 "$folder/commit.py" sqlite "$folder/file.db" "$seconds" 2> /dev/null)"
     if there dqlite-benchmark; then
-        read -r count time < <(of_dqlite)
-        line+="; dqlite, three nodes: $count, $time"
+        show 'dqlite, 1 client' "$(of_dqlite 1)"
+        show 'dqlite, 16 clients' "$(of_dqlite 16)"
     fi
-    echo "$line"
 done
 
 echo '== commits that were answered and are lost after the writer and its disk are gone'
 count_rows() {
     curl -sf "http://127.0.0.1:$proxy/sql/bench?format=csv" -d 'SELECT count(*) FROM t' | tail -n 1 | tr -d '\r'
 }
-changes() { # HTTP PORT
-    curl -sf "http://127.0.0.1:$1/metrics" | awk '$1 == "tako_changes_made_total" { print $2 }'
-}
 before=$(count_rows)
 python3 "$folder/commit.py" tako "$proxy" 30 > /dev/null 2> "$folder/answered" &
 client=$!
 sleep 3
-# The writer is the node that makes the changes.
-writer=$(for n in 1 2 3; do port=http$n && echo "$(changes "${!port}") n$n"; done | sort -n | tail -n 1 | cut -d' ' -f2)
 kill -9 "$(cat "$folder/tako/run/$writer.pid")"
 rm -rf "$folder/tako/data/$writer"
 sleep 2

@@ -290,6 +290,26 @@ async fn a_clock_a_day_ahead_issues_no_versions_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_clock_days_ahead_purges_no_value_that_has_not_expired() {
+    // Steps run only on request.
+    let mut cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
+    let p = crate::common::key("k").partition(2);
+    let mut expiring = crate::common::write("k", "kept");
+    (expiring.expires_at_micros, expiring.w) =
+        (cluster.serving("n2").clock().now_micros() + 3_600_000_000, Some(3));
+    cluster.serving("n2").put(&expiring, Duration::from_secs(5)).await.expect("written");
+    cluster.node("n2").snapshotter.step_here(p).await.expect("a step");
+    cluster.covered().await;
+    cluster.clock("n1").skew(3 * 86_400_000_000);
+    eventually("its clock is found out", async || cluster.serving("n1").check_clock().is_err())
+        .await;
+    cluster.node("n1").snapshotter.step_here(p).await.expect("a step");
+    let purged = &cluster.node("n1").snapshotter.metrics().purged;
+    assert_eq!(purged.load(std::sync::atomic::Ordering::Relaxed), 0);
+    assert_eq!(get(cluster.serving("n2"), "k").await.expect("read").as_deref(), Some("kept"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_replica_costs_no_request_and_catches_up() {
     let cluster = Cluster::started(&one_bucket(3), &THREE).await;
     for other in ["n1", "n2"] {

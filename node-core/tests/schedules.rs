@@ -194,8 +194,15 @@ async fn the_head_of_a_segment_waits_for_a_step_that_has_its_parts_and_theirs() 
     let of_index = RecordHead { flags: SEGMENT_INDEX_FLAG, ..fields };
     let index = Record::encode(&StoredKey::of_part(b"shop", 5), of_index, None, &index.encode());
     engine.put(P, index, Intent::Write).await.expect("written");
+    let (old, deleted) =
+        (StoredKey::of_part(b"shop", 4), RecordHead { kind: Kind::Tombstone, ..fields });
+    engine.put(P, Record::encode(&old, deleted, None, b""), Intent::Write).await.expect("written");
     snapshotter.step_here(P).await.expect("a step");
-    assert_eq!(engine.partition_status(P).uncovered, 2, "the index waits for its part too");
+    assert_eq!(engine.partition_status(P).uncovered, 3, "the index waits for its part too");
+    let view = engine.view(P).expect("a view");
+    let stored =
+        view.reader.as_ref().expect("a snapshot").get(old.as_bytes()).await.expect("readable");
+    assert_eq!(stored, None, "the head before may need that part, so its deletion waits too");
     let part = Record::encode(&StoredKey::of_part(b"shop", 6), fields, None, b"pages");
     engine.put(P, part, Intent::Write).await.expect("written");
     snapshotter.step_here(P).await.expect("a step");

@@ -28,6 +28,8 @@ use crate::{
 pub(crate) const PAGE_BYTES_MAX: usize = 8 << 20;
 /// Read-ahead of a scan: one large GET replaces many of one block each.
 const SCAN_READ_BYTES: usize = 1 << 20;
+/// A smaller state is copied to the node's disk with as few requests as its filters and indexes take.
+const WARMED_BYTES_MIN: u64 = 8 << 20;
 const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// One page of a scan.
@@ -85,6 +87,15 @@ impl PartitionReader {
             reader.meta = Meta::decode(row).map_err(SnapshotError::Corrupt)?;
         }
         Ok(reader)
+    }
+
+    /// Loads the filters and indexes of a large state in the background. Then a first read costs one request.
+    pub fn warm(&self) {
+        if let (Some(tables), Some(db)) = (&self.tables, &self.db)
+            && WARMED_BYTES_MIN < self.table_bytes
+        {
+            self.shared.tasks.spawn(tables.load_all(self.shared.clone(), Arc::downgrade(db)));
+        }
     }
 
     /// Step, coverage and highest version of this state.

@@ -26,10 +26,15 @@ use slatedb::{
     db_cache::{CachedEntry, CachedKey},
     manifest::{SsTableId, SsTableView},
 };
-use tako_types::PartitionId;
+use tako_types::{PartitionId, limits::STORE_DEADLINE};
 use tokio::sync::OnceCell;
 
-use crate::{SnapshotError, merge::RecordMerge, pinned::Pinned, snapshots::Shared};
+use crate::{
+    SnapshotError,
+    merge::RecordMerge,
+    pinned::Pinned,
+    snapshots::{Shared, bounded},
+};
 
 /// Number of tables whose filters and indexes are loaded at once.
 const LOADS_MAX: usize = 8;
@@ -130,6 +135,23 @@ impl Tables {
         }
         *known = levels.iter().flatten().map(Arc::downgrade).collect();
         Some(Self { levels })
+    }
+
+    /// Loads all filters and indexes, one table after the other. Ends at the first error, and with `db`.
+    pub(crate) fn load_all(
+        &self,
+        shared: Arc<Shared>,
+        db: Weak<DbReader>,
+    ) -> impl Future<Output = ()> + use<> {
+        let tables = self.levels.concat();
+        async move {
+            for table in tables {
+                let Some(db) = db.upgrade() else { return };
+                if bounded(STORE_DEADLINE, table.guide(&shared, &db)).await.is_err() {
+                    return;
+                }
+            }
+        }
     }
 
     /// True if the filters in memory prove that a key is absent. `false` also if a filter is not loaded.

@@ -196,6 +196,41 @@ test('a chart tells earlier moments by arrow keys', async () => {
   assert.equal(await chart.locator('.cursor').count(), 0);
 });
 
+test('segments are counted, ranked and queried, and their text stays text', async () => {
+  const odd = '<img src=x onerror=alert(1)>';
+  for (const [id, bytes] of [['shop-1', 9], ['shop-2', 90_000], [odd, 9], [odd, 9]]) {
+    const body = `CREATE TABLE IF NOT EXISTS t (x); INSERT INTO t VALUES (zeroblob(${bytes}))`;
+    const url = `${cluster.http.p1}/sql/${encodeURIComponent(id)}`;
+    assert.equal((await fetch(url, { method: 'POST', body })).status, 200);
+  }
+  for (const [viewport, name] of [[WIDE, 'segments'], [PHONE, 'segments-phone']]) {
+    const view = await open(`${cluster.http.p1}/`, viewport, 'light');
+    const { page } = view;
+    const run = async (sql, hasText) => {
+      await page.fill('#query-sql', sql);
+      await page.click('#query-run');
+      await page.locator('#query-state', { hasText }).waitFor();
+      return page.locator('#rows td').allTextContents();
+    };
+    await page.locator('#segments-count', { hasText: /^3, \d+ KiB$/ }).waitFor();
+    assert.equal(await page.locator('#largest tbody th').first().textContent(), 'shop-2');
+    assert.equal(await page.locator('#busiest tbody th').first().textContent(), odd);
+    await page.fill('#query-segment', odd);
+    await run('DELETE FROM t', 'may only read');
+    const long = '9007199254740993';
+    assert.deepEqual(await run(`SELECT '${odd}', ${long}`, 'Rows: 1'), [odd, long]);
+    await run('WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT i FROM n', 'first 200');
+    await page.fill('#query-segment', '^shop');
+    await page.check('#query-many');
+    await page.fill('#query-reduce', 'SELECT sum(n) FROM results');
+    assert.deepEqual(await run('SELECT length(x) AS n FROM t', 'Segments: 2'), ['90009']);
+    assert.equal(await page.locator('#sql img').count(), 0);
+    assert.deepEqual(await beyond(page), []);
+    await shot(view, name);
+    await closed(view);
+  }
+});
+
 test('nothing scrolls sideways but what is made to, and every text has contrast', async () => {
   for (const [name, { page }] of Object.entries(views)) {
     const [wide, inner] = await page.evaluate(() => [

@@ -354,7 +354,7 @@ async fn run(ports: &Ports, request: Request<Body>, is_read_only: bool) -> Resul
 
 async fn on_read(State(ports): Shared, request: Request<Body>) -> Answered {
     let Answer { rows, .. } = run(&ports, request, true).await?;
-    let body = rows_body(rows);
+    let body = rows_body(rows, Format::Objects);
     let json = HeaderValue::from_static("application/json");
     Ok(([(header::CONTENT_TYPE, json)], body).into_response())
 }

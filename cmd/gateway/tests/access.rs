@@ -45,6 +45,8 @@ async fn each_route_is_for_those_whose_scopes_and_prefixes_name_it() {
         let answer = place.ask(method, path, &bearer(token), b"").await;
         assert_eq!(answer.status, status, "{token} {method} {path}: {}", answer.text());
     };
+    let named = br#"{"sql": "SELECT 1", "segments": ["cart/1", "other"]}"#;
+    place.ask("POST", "/sql/", &bearer("shop"), named).await.problem(403, "other keys");
     for (token, method, path, status) in [
         ("root", "PUT", "/values/other/1", 200),
         ("shop", "PUT", "/values/cart/1", 200),
@@ -62,6 +64,17 @@ async fn each_route_is_for_those_whose_scopes_and_prefixes_name_it() {
         ("shop", "GET", "/values/?prefix=cart/&prefix=", 403),
         ("shop", "GET", "/values/", 403),
         ("shop", "GET", "/cluster", 403),
+        ("shop", "GET", "/sql/?match=%5Ecart/&sql=SELECT+1", 200),
+        ("shop", "GET", "/sql/?match=%5Ecart/%7Cother&sql=SELECT+1", 403),
+        ("shop", "GET", "/sql/?match=cart/&sql=SELECT+1", 403),
+        ("shop", "GET", "/segments/?overview&prefix=cart/", 200),
+        ("shop", "GET", "/segments/?overview", 403),
+        ("shop", "GET", "/schemas/default", 200),
+        ("shop", "PUT", "/schemas/cart/1", 403),
+        ("reader", "POST", "/sql/new?schema=default", 404),
+        ("reader", "POST", "/segments/new?promote", 403),
+        ("eye", "GET", "/segments/?overview", 403),
+        ("eye", "GET", "/schemas/", 403),
         ("reader", "GET", "/values/other/1", 200),
         ("reader", "GET", "/values/", 200),
         ("reader", "HEAD", "/values/other/1", 200),

@@ -10,6 +10,7 @@ mod connections;
 mod failed_writes;
 mod health;
 mod listing;
+mod many;
 mod memcached;
 mod metrics;
 mod page;

@@ -15,7 +15,7 @@ async fn sql(place: &Place, id: &str, script: &str) -> Answer {
     place.ask("POST", &format!("/sql/{id}"), "", script.as_bytes()).await
 }
 
-async fn ok(place: &Place, id: &str, script: &str) -> Value {
+pub(crate) async fn ok(place: &Place, id: &str, script: &str) -> Value {
     let answer = sql(place, id, script).await;
     assert_eq!(answer.status, 200, "{script}: {}", answer.text());
     answer.json()
@@ -110,6 +110,11 @@ async fn parameters_and_a_repeated_request() {
     assert_eq!(ok(&place, "p", "SELECT * FROM t").await["rows"], json!([[1, "two"]]));
     let other = place.ask("POST", "/sql/p", headers, br#"{"sql": "DELETE FROM t"}"#).await;
     other.problem(422, "another body");
+    for _ in 0..2 {
+        let begins_to_read =
+            place.ask("POST", "/sql/p", "Idempotency-Key: d\r\n", b"SELECT 1; DROP TABLE t").await;
+        assert_eq!(begins_to_read.status, 200, "{}", begins_to_read.text());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,12 @@
 //! Sends a script to the node that runs it, and runs the scripts that other processes send.
 //!
 //! The request is JSON, so newer releases can add fields. A long result comes page by page: the answer names a
-//! cursor, by which the caller asks the same node for the next page.
+//! cursor, by which the caller asks the same node for the next page. If the client leaves, the caller cancels the
+//! script by its ticket.
 
 use std::{sync::Arc, time::Duration};
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,10 +14,15 @@ use tako_flatbuf::{Request, Response, RpcError, SegmentHead};
 use tako_node_core::{dispatcher::SegmentService, replication::QuorumClient};
 use tako_sqlite::Script;
 use tako_types::{ErrorKind, NodeId, PartitionId, Version};
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Answer, Rows, SegmentError, SegmentId, Segments, deadline, image::Image, pool::check_millis,
+    Answer, Rows, SegmentError, SegmentId, Segments, deadline, image::Image, many::PartitionTask,
+    pool::check_millis,
 };
 
 /// Time that the upload of a file may take.
@@ -24,12 +31,12 @@ const EXPORT_MILLIS: u64 = 60_000;
 const START: Duration = Duration::from_secs(15);
 /// Length at which a page of a result ends.
 const PAGE_BYTES: usize = 1 << 20;
-/// Time for which a node keeps a result that nobody asks for.
+/// Shortest time for which a node keeps a result that nobody asks for.
 const CURSOR_LIFE: Duration = Duration::from_secs(60);
 /// Interval at which a caller checks if the node that it waits for still lives.
 const LOOK: Duration = Duration::from_millis(200);
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Call {
     segment: String,
     script: Script,
@@ -42,14 +49,59 @@ struct Call {
     /// Asks for the next page of an earlier answer, and runs no script.
     #[serde(default)]
     cursor: Option<u64>,
+    /// A random number by which the caller can cancel the script. It is also the cursor of its rows.
+    #[serde(default)]
+    ticket: Option<u64>,
+    /// Work that concerns no single segment. Then `segment` is empty, so a node that does not know it refuses.
+    #[serde(default)]
+    task: Option<Task>,
+}
+
+/// Work of a node that concerns no single segment. The answer is JSON, with a body.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Task {
+    /// Works on the next segments of a partition.
+    Partition(Box<PartitionTask>),
+    /// Returns the busiest segments with this prefix.
+    Busiest(String),
+    /// Ends the script with this ticket.
+    Cancel(u64),
+}
+
+/// Cancels a script at another node when it is dropped, unless the script has ended.
+struct Ticket {
+    client: Arc<QuorumClient>,
+    node: NodeId,
+    number: Option<u64>,
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        if let (Some(number), Ok(runtime)) = (self.number, tokio::runtime::Handle::try_current()) {
+            let (client, node) = (self.client.clone(), self.node.clone());
+            // If this fails, the script ends at its time limit.
+            runtime.spawn(async move { send_task(&client, &node, Task::Cancel(number)).await });
+        }
+    }
+}
+
+/// Keeps a script that runs here cancellable.
+struct Cancellable<'a>(&'a Segments, u64);
+
+impl Drop for Cancellable<'_> {
+    fn drop(&mut self) {
+        self.0.tickets.lock().remove(&self.1);
+    }
 }
 
 impl Call {
+    fn cursor_life(&self) -> Duration {
+        CURSOR_LIFE.max(Duration::from_millis(self.script.time_millis))
+    }
+
     /// A call that does nothing yet.
     fn of(id: &SegmentId) -> Self {
-        let segment = id.as_str().to_owned();
-        let (is_export, is_check) = (false, false);
-        Self { segment, script: Script::default(), is_export, is_check, cursor: None }
+        Self { segment: id.as_str().to_owned(), ..Self::default() }
     }
 }
 
@@ -79,7 +131,7 @@ impl Segments {
         id: &SegmentId,
         script: &Script,
     ) -> Result<Answer, SegmentError> {
-        let call = Call { script: script.clone(), ..Call::of(id) };
+        let call = Call { script: script.clone(), ticket: Some(rand::random()), ..Call::of(id) };
         self.send(client, id, call, Bytes::new()).await
     }
 
@@ -100,15 +152,16 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError`].
+    #[boxed]
     pub async fn export(
-        self: &Arc<Self>,
+        self: &'async_recursion Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
     ) -> Result<String, SegmentError> {
         let script = Script { is_read_only: true, time_millis: EXPORT_MILLIS, ..Script::default() };
         let call = Call { script, is_export: true, ..Call::of(id) };
-        let answer = self.send(client, id, call, Bytes::new()).await?;
-        Ok(String::from_utf8_lossy(&whole(answer.rows).await?).into_owned())
+        let url = self.send(client, id, call, Bytes::new()).await?.rows.next().await?;
+        Ok(String::from_utf8_lossy(&url.unwrap_or_default()).into_owned())
     }
 
     /// Runs a request at the segment's writer, which may be this node.
@@ -123,16 +176,17 @@ impl Segments {
         let time = deadline(client) + START + Duration::from_millis(call.script.time_millis);
         let replica_client = client.replica_client();
         let partition = id.key().partition(replica_client.config.current().partitions_log2());
-        let sent = Bytes::from(serde_json::to_vec(&call).unwrap_or_default());
         let mut last = SegmentError::Unavailable("no node serves this segment now".into());
         for node in client.changers_of(&id.key()) {
             if replica_client.is_local(&node) && self.pool.is_some() {
                 return self.run_here(client, id, call, &body).await;
             }
-            let request = Request::Segment { partition, call: sent.clone(), body: body.clone() };
+            let sent = Bytes::from(serde_json::to_vec(&call).unwrap_or_default());
+            let request = Request::Segment { partition, call: sent, body: body.clone() };
+            let ticket = Ticket { client: client.clone(), node: node.clone(), number: call.ticket };
             match call_while_live(client, &node, time, request).await {
                 Ok(Response::Segment { answer, body }) => {
-                    return self.read_reply(client, &node, call, &answer, body);
+                    return Self::read_reply(ticket, call, &answer, body);
                 }
                 Ok(_) => return Err(SegmentError::Unknown("unexpected type of answer".into())),
                 // The next replica can run it, because this one changed nothing.
@@ -140,7 +194,7 @@ impl Segments {
                     if is_read_only || error.did_nothing() || error.kind == ErrorKind::Invalid =>
                 {
                     tracing::debug!(%node, "it runs no SQL: {}", error.message);
-                    last = SegmentError::of_call(error);
+                    last = SegmentError::Unavailable(error.message);
                 }
                 Err(error) => return Err(SegmentError::of_call(error)),
             }
@@ -167,9 +221,8 @@ impl Segments {
             }
             _ if is_export => self.export_here(client, id).await,
             Some(pool) if script.is_trial => {
-                let ran = pool.run_apart(&Image::default(), &script).await?;
-                ran.result?;
-                Ok(Answer { version: None, rows: Rows::Whole(ran.rows) })
+                let rows = pool.run_apart(&Image::default(), &script).await?;
+                Ok(Answer { version: None, rows: Rows::Whole(rows) })
             }
             Some(_) if script.is_read_only => self.read_here(client, id, script).await,
             _ => self.commit(client, id, script).await,
@@ -201,25 +254,30 @@ impl Segments {
 impl Segments {
     /// Reads the first page of an answer. The others are fetched as the rows are used.
     fn read_reply(
-        self: &Arc<Self>,
-        client: &Arc<QuorumClient>,
-        node: &NodeId,
+        mut ticket: Ticket,
         call: Call,
         reply: &Bytes,
         body: Bytes,
     ) -> Result<Answer, SegmentError> {
         let Reply { result, cursor } = decode(reply)?;
+        ticket.number = ticket.number.filter(|_| cursor.is_some());
         let version = result?.and_then(|text| text.parse::<Version>().ok());
         let Some(cursor) = cursor else {
             return Ok(Answer { version, rows: Rows::Whole(body) });
         };
         let (sender, rest) = mpsc::channel(1);
-        let (client, node) = (client.clone(), node.clone());
-        let call = Call { script: Script::default(), cursor: Some(cursor), ..call };
+        let script = Script { time_millis: call.script.time_millis, ..Script::default() };
+        let call = Call { script, cursor: Some(cursor), ..call };
         tokio::spawn(async move {
-            if let Err(error) = fetch_pages(&client, &node, call, &sender).await {
+            let fetched = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                fetched = fetch_pages(&ticket.client, &ticket.node, call, &sender) => fetched,
+            };
+            if let Err(error) = fetched {
                 let _ = sender.send(Err(error)).await;
             }
+            drop(ticket);
         });
         Ok(Answer { version, rows: Rows::Begun(body, rest) })
     }
@@ -229,6 +287,7 @@ impl Segments {
         self: &Arc<Self>,
         first: Bytes,
         mut rest: Rest,
+        (cursor, life): (u64, Duration),
     ) -> Result<(Bytes, Option<u64>), SegmentError> {
         let mut page = first.to_vec();
         while page.len() < PAGE_BYTES {
@@ -237,14 +296,49 @@ impl Segments {
                 None => return Ok((page.into(), None)),
             }
         }
-        let cursor = rand::random();
-        self.cursors.lock().insert(cursor, rest);
+        self.cursors.lock().insert(cursor, (rest, Instant::now() + life));
         let this = self.clone();
         tokio::spawn(async move {
-            sleep(CURSOR_LIFE).await;
-            this.cursors.lock().remove(&cursor);
+            sleep(life).await;
+            this.cursors.lock().retain(|_, (_, until)| Instant::now() < *until);
         });
         Ok((page.into(), Some(cursor)))
+    }
+
+    /// Runs a task at a node, which may be this one. Returns the answer and its body.
+    pub(crate) async fn task_at(
+        &self,
+        client: &Arc<QuorumClient>,
+        node: &NodeId,
+        task: Task,
+    ) -> Result<(Bytes, Bytes), SegmentError> {
+        match client.replica_client().is_local(node) && self.pool.is_some() {
+            true => self.task_here(client, task).await,
+            false => send_task(client, node, task).await,
+        }
+    }
+
+    #[boxed]
+    async fn task_here(
+        &self,
+        client: &Arc<QuorumClient>,
+        task: Task,
+    ) -> Result<(Bytes, Bytes), SegmentError> {
+        let (answer, body) = match task {
+            Task::Partition(task) => {
+                let (page, rows) = self.work_on(client, &task).await?;
+                (serde_json::to_vec(&page), rows)
+            }
+            Task::Busiest(prefix) => {
+                (serde_json::to_vec(&self.activity.busiest(&prefix)), Bytes::new())
+            }
+            Task::Cancel(ticket) => {
+                self.cursors.lock().remove(&ticket);
+                self.tickets.lock().remove(&ticket).inspect(CancellationToken::cancel);
+                (Ok(Vec::new()), Bytes::new())
+            }
+        };
+        Ok((answer.unwrap_or_default().into(), body))
     }
 
     /// Answers a request of another process.
@@ -255,21 +349,38 @@ impl Segments {
         call: Call,
         body: &Bytes,
     ) -> Result<(Option<String>, Bytes, Option<u64>), SegmentError> {
+        let life = call.cursor_life();
         if let Some(cursor) = call.cursor {
             let rest = self.cursors.lock().remove(&cursor);
-            let rest = rest.ok_or_else(|| {
+            let (rest, _) = rest.ok_or_else(|| {
                 SegmentError::Unavailable("the rest of the rows was given up".into())
             })?;
-            let (page, cursor) = self.page(Bytes::new(), rest).await?;
+            let (page, cursor) = self.page(Bytes::new(), rest, (cursor, life)).await?;
             return Ok((None, page, cursor));
         }
+        let cursor = call.ticket.unwrap_or_else(rand::random);
         let Answer { version, rows } = self.run_here(client, id, call, body).await?;
         let version = version.map(|version| version.to_string());
         let (page, cursor) = match rows {
             Rows::Whole(rows) => (rows, None),
-            Rows::Begun(first, rest) => self.page(first, rest).await?,
+            Rows::Begun(first, rest) => self.page(first, rest, (cursor, life)).await?,
         };
         Ok((version, page, cursor))
+    }
+}
+
+async fn send_task(
+    client: &QuorumClient,
+    node: &NodeId,
+    task: Task,
+) -> Result<(Bytes, Bytes), SegmentError> {
+    let call = Call { task: Some(task), ..Call::default() };
+    let call = Bytes::from(serde_json::to_vec(&call).unwrap_or_default());
+    let request = Request::Segment { partition: PartitionId(0), call, body: Bytes::new() };
+    match call_while_live(client, node, 2 * deadline(client) + START, request).await {
+        Ok(Response::Segment { answer, body }) => Ok((answer, body)),
+        Ok(_) => Err(SegmentError::Unavailable("unexpected type of answer".into())),
+        Err(error) => Err(SegmentError::Unavailable(error.message)),
     }
 }
 
@@ -289,7 +400,7 @@ async fn fetch_pages(
         let sent = Bytes::from(serde_json::to_vec(&call).unwrap_or_default());
         let request =
             Request::Segment { partition: PartitionId(0), call: sent, body: Bytes::new() };
-        let answer = call_while_live(client, node, CURSOR_LIFE, request).await;
+        let answer = call_while_live(client, node, call.cursor_life(), request).await;
         let Response::Segment { answer, body } = answer.map_err(SegmentError::of_call)? else {
             return Err(SegmentError::Unavailable("unexpected type of answer".into()));
         };
@@ -355,26 +466,25 @@ impl SegmentService for Service {
         let invalid = |text: String| RpcError::new(ErrorKind::Invalid, text);
         let call: Call =
             serde_json::from_slice(&call).map_err(|error| invalid(error.to_string()))?;
+        if let Some(task) = call.task {
+            let done = self.0.task_here(client, task).await;
+            return done.map_err(|error| RpcError::nothing_done(error.to_string()));
+        }
         let id =
             SegmentId::new(call.segment.as_bytes()).map_err(|error| invalid(error.to_string()))?;
-        let (result, body, cursor) = match self.0.answer(client, &id, call, &body).await {
+        let cancelled = CancellationToken::new();
+        let _cancellable = call.ticket.map(|ticket| {
+            self.0.tickets.lock().insert(ticket, cancelled.clone());
+            Cancellable(&self.0, ticket)
+        });
+        let answer = cancelled.run_until_cancelled(self.0.answer(client, &id, call, &body)).await;
+        let answer =
+            answer.unwrap_or_else(|| Err(SegmentError::Unknown("it was cancelled".into())));
+        let (result, body, cursor) = match answer {
             Ok((version, body, cursor)) => (Ok(version), body, cursor),
             Err(error) => (Err(error), Bytes::new(), None),
         };
         let reply = serde_json::to_vec(&Reply { result, cursor }).unwrap_or_default();
         Ok((reply.into(), body))
     }
-}
-
-/// Gathers all rows of a short result.
-async fn whole(rows: Rows) -> Result<Bytes, SegmentError> {
-    let (first, mut rest) = match rows {
-        Rows::Whole(bytes) => return Ok(bytes),
-        Rows::Begun(first, rest) => (first, rest),
-    };
-    let mut all = first.to_vec();
-    while let Some(piece) = rest.recv().await.transpose()? {
-        all.extend_from_slice(&piece);
-    }
-    Ok(all.into())
 }

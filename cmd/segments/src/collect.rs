@@ -5,7 +5,8 @@
 //! - a part is judged only once it is old;
 //! - before it is deleted, its head is written again unchanged, unless it is newer than the part. So a commit that
 //!   was prepared before fails;
-//! - a merge or an upload puts a part into a head only while the part is young ([`is_usable`]).
+//! - a merge or an upload puts a part into a head only while the part is young ([`is_usable`]). It checks
+//!   that after it has read the head.
 
 use std::{collections::HashSet, sync::Arc};
 

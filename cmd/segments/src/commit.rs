@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tako_flatbuf::{ChangeOutcome, SegmentHead};
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{Pages, Script};
+use tako_sqlite::{Script, ScriptError};
 use tako_types::{Version, limits::SEGMENT_WRITERS_MAX};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -25,12 +25,14 @@ use tokio::{
 };
 
 use crate::{
-    Answer, Rows, SegmentError, SegmentId, Segments, TRIES, deadline,
+    Answer, Rows, SegmentError, SegmentId, Segments, TRIES,
+    collect::is_usable,
+    deadline,
     head::{apply, sign},
     image::Image,
     load, off_the_runtime,
     parts::{self, write},
-    pool::Lease,
+    pool::{Lane, Lease, Ran},
     runs, unchanged,
     upkeep::Upkeep,
 };
@@ -43,12 +45,14 @@ const BATCH_MAX: usize = 64;
 const APPLIED_AT_ONCE: usize = 64;
 /// Pause before the next try to find out if a commit is in.
 pub(crate) const SETTLE_PAUSE: Duration = Duration::from_millis(50);
-/// Bytes of changed pages and rows from which on the other scripts wait for the next commit.
-const BATCH_BYTES: usize = 64 << 20;
+/// Bytes of SQL from which on the other scripts wait for the next commit.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// A script that waits for its commit.
 pub(crate) struct Job {
     script: Script,
+    /// [`Lane::Long`] once it took too long among others. Then it runs alone.
+    lane: Lane,
     answer: oneshot::Sender<Result<Answer, SegmentError>>,
 }
 
@@ -61,7 +65,7 @@ pub(crate) struct Base {
 
 /// The end of a batch.
 enum Outcome {
-    /// The scripts rest on this version.
+    /// The scripts that have a result rest on this version.
     Done(Option<Version>),
     /// Run them again, because the version that they began with was replaced.
     Again,
@@ -75,8 +79,9 @@ impl Segments {
         id: &SegmentId,
         script: Script,
     ) -> Result<Answer, SegmentError> {
+        self.activity.count(id);
         let (answer, answered) = oneshot::channel();
-        self.enqueue(client, id, Job { script, answer })?;
+        self.enqueue(client, id, Job { script, lane: Lane::Short, answer })?;
         answered.await.unwrap_or_else(|_| Err(SegmentError::Unknown("the writer has ended".into())))
     }
 
@@ -153,8 +158,7 @@ impl Segments {
                 return;
             }
             if tries == 0 {
-                let text =
-                    "other nodes kept writing this segment, or other scripts kept failing; retry";
+                let text = "other nodes kept writing this segment; retry";
                 return fail_all(jobs, &SegmentError::Unavailable(text.into()));
             }
             tries -= 1;
@@ -162,7 +166,7 @@ impl Segments {
             match self.try_commit(client, id, &mut jobs, &mut results, base).await {
                 Ok(Outcome::Again) => *base = None,
                 Ok(Outcome::Done(version)) => {
-                    // Scripts without a result wait for the next commit, because this one has grown too long.
+                    // Scripts without a result wait for the next commit.
                     for (job, result) in jobs.drain(..results.len()).zip(results) {
                         let answer = result.map(|rows| Answer { version, rows: Rows::Whole(rows) });
                         let _ = job.answer.send(answer);
@@ -177,7 +181,7 @@ impl Segments {
         }
     }
 
-    /// Runs all scripts once and commits them together.
+    /// Runs the first scripts once and commits them together.
     async fn try_commit(
         &self,
         client: &Arc<QuorumClient>,
@@ -196,7 +200,17 @@ impl Segments {
                 Base { version, head }
             }
         };
-        let mut lease = pool.lease_to_write(id).await;
+        let lane = jobs.first().map_or(Lane::Short, |job| job.lane);
+        let is_long = lane == Lane::Long;
+        let take_lease = async || match is_long {
+            true => pool.lease(id, lane).await,
+            false => pool.lease_to_write(id).await,
+        };
+        let key = id.key();
+        // Replicas keep only so many promises. More commits at once would end with unknown outcomes.
+        let partition = key.partition(client.replica_client().config.current().partitions_log2());
+        let _turn = self.commits[usize::from(partition.0) % self.commits.len()].acquire().await;
+        let mut lease = take_lease().await;
         if !lease.writes_at(id, version) {
             // Others may use the process while the pages are read.
             drop(lease);
@@ -204,17 +218,24 @@ impl Segments {
                 return Ok(Outcome::Again);
             };
             let image = pool.prepare(image).await?;
-            lease = pool.lease_to_write(id).await;
+            lease = take_lease().await;
             lease.open_to_write(id, version, image).await?;
         }
         // The first round of the write runs while SQLite does.
-        let key = id.key();
-        let prepare = client.prepare_change(&key, deadline(client));
+        let prepare = async {
+            if is_long { None } else { client.prepare_change(&key, deadline(client)).await }
+        };
+        // A script can make a segment that has no page yet.
+        let makes_it = version.is_none() && jobs.first().is_some_and(|job| job.script.is_first);
         let run = run_all(&mut lease, id, version.is_some(), jobs, results);
         let (ran, prepared) = tokio::join!(run, prepare);
-        let Some(Changes { pages: mut changes, page_bytes, count, is_new }) = ran else {
-            return Ok(Outcome::Again);
+        if is_long {
+            lease.close(id).await;
+        }
+        let Some(Ran { mut changes, page_bytes, count, .. }) = ran else {
+            return Ok(Outcome::Done(None));
         };
+        let is_new = makes_it && results.first().is_some_and(Result::is_ok);
         // Others may use the process while the replicas answer.
         drop(lease);
         if changes.is_empty() && !is_new {
@@ -235,6 +256,11 @@ impl Segments {
             .await??;
         }
         runs::spill(client, id, &mut head, &self.sizes).await?;
+        // Without a head, a scrub that deletes the new parts has nothing to make this commit fail.
+        let now = client.clock().now_micros();
+        if version.is_none() && !head.parts.iter().all(|part| is_usable(part, now, &self.sizes)) {
+            return Ok(Outcome::Again);
+        }
         let commit = self.next_commit();
         sign(&mut head, self.me, commit);
         let value = Some(head.encode());
@@ -256,7 +282,8 @@ impl Segments {
             Err(error) => Err(error),
         };
         let version = written.as_ref().ok().copied().flatten();
-        pool.lease_to_write(id).await.settle(id, version).await;
+        // The session for short scripts lacks the changes of a long one.
+        pool.lease_to_write(id).await.settle(id, version.filter(|_| !is_long)).await;
         match written? {
             None => Ok(Outcome::Again),
             Some(version) => {
@@ -303,49 +330,53 @@ impl Segments {
     }
 }
 
-/// The pages that a batch of scripts changed.
-#[derive(Default)]
-struct Changes {
-    pages: Pages,
-    /// Size of a page, and number of pages, if there are changes.
-    page_bytes: usize,
-    count: u32,
-    /// True if the batch makes the segment, even if that has no page yet.
-    is_new: bool,
-}
-
-/// Runs scripts one after the other. Returns `None` if the process ended or a page could not be read. The
-/// script that ran then was answered, and the others must run again without it.
+/// Runs the first scripts, and adds their results. Returns `None` if there is none. Then the first script was
+/// answered with an error, or runs alone next.
 async fn run_all(
     lease: &mut Lease,
     id: &SegmentId,
     exists: bool,
     jobs: &mut Vec<Job>,
     results: &mut Vec<Result<Bytes, SegmentError>>,
-) -> Option<Changes> {
-    let (mut changes, mut bytes) = (Changes::default(), 0);
-    while results.len() < jobs.len() && bytes < BATCH_BYTES {
-        let script = &jobs[results.len()].script;
-        if script.is_first && (exists || changes.is_new || !changes.pages.is_empty()) {
-            results.push(Ok(Bytes::new()));
-            continue;
-        }
-        let ran = match lease.write(id, script).await {
-            Ok(ran) => ran,
-            Err(error) => {
-                let _ = jobs.remove(results.len()).answer.send(Err(error));
-                return None;
-            }
-        };
-        bytes += ran.rows.len() + ran.changes.len() * ran.page_bytes;
-        if !ran.changes.is_empty() {
-            (changes.page_bytes, changes.count) = (ran.page_bytes, ran.count);
-            changes.pages.extend(ran.changes);
-        }
-        changes.is_new |= jobs[results.len()].script.is_first && ran.result.is_ok();
-        results.push(ran.result.map(|_| ran.rows).map_err(SegmentError::from));
+) -> Option<Ran> {
+    let first = jobs.first()?;
+    if first.script.is_first && exists {
+        results.push(Ok(Bytes::new()));
+        return Some(Ran::default());
     }
-    Some(changes)
+    let (lane, mut bytes) = (first.lane, 0);
+    let shares = |job: &&Job| {
+        bytes += job.script.sql.len();
+        job.lane == Lane::Short && !job.script.is_first && bytes < BATCH_BYTES
+    };
+    let count = jobs.iter().take_while(shares).count().max(1);
+    let scripts = jobs[..count].iter().map(|job| job.script.clone()).collect();
+    let written = tokio::select! {
+        biased;
+        written = lease.write(id, scripts, lane) => written,
+        () = jobs[0].answer.closed(), if lane == Lane::Long => return None,
+    };
+    match written {
+        Ok(mut ran) => {
+            for (job, result) in jobs.iter_mut().zip(ran.results.drain(..)) {
+                match result {
+                    Some(result) => results.push(result),
+                    None => job.lane = Lane::Long,
+                }
+            }
+            (!results.is_empty()).then_some(ran)
+        }
+        Err(error) => {
+            let is_late = matches!(error, SegmentError::Script(ScriptError::Time(_)));
+            if lane == Lane::Long || (count == 1 && !is_late) {
+                let _ = jobs.remove(0).answer.send(Err(error));
+            } else {
+                // Alone, only the script that caused it fails.
+                jobs[..count].iter_mut().for_each(|job| job.lane = Lane::Long);
+            }
+            None
+        }
+    }
 }
 
 fn fail_all(jobs: Vec<Job>, error: &SegmentError) {

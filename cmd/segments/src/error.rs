@@ -19,6 +19,12 @@ pub enum SegmentError {
     /// The script failed.
     #[error(transparent)]
     Script(#[from] ScriptError),
+    /// A query on many segments has nothing to reduce.
+    #[error("no segment matches, so there are no rows to reduce")]
+    NoMatch,
+    /// A query on many segments failed because of this one.
+    #[error("segment {0}: {1}")]
+    In(String, Box<SegmentError>),
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),

@@ -7,9 +7,6 @@ use tako_types::limits::SEGMENT_WRITERS_MAX;
 
 use crate::SegmentError;
 
-/// zstd's fastest ordinary level. Higher ones save little, because pages are short.
-const LEVEL: i32 = 1;
-
 /// Makes changed pages part of a head. `count` is the number of pages afterwards.
 pub(crate) fn apply(
     head: &mut SegmentHead,
@@ -36,9 +33,9 @@ pub(crate) fn apply(
 
 /// Compresses a page.
 pub(crate) fn pack(page: &[u8]) -> Result<Bytes, SegmentError> {
-    let packed = zstd::bulk::compress(page, LEVEL);
+    let packed = tako_sqlite::pack_page(page);
     let failed = |error| SegmentError::Unavailable(format!("cannot compress a page: {error}"));
-    packed.map(Bytes::from).map_err(failed)
+    packed.map_err(failed)
 }
 
 /// Notes who made the newest commit.

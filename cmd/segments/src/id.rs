@@ -37,6 +37,11 @@ impl SegmentId {
         Ok(Self { text, key })
     }
 
+    /// The name of a database that is no segment. No client can use it, because it has a control character.
+    pub(crate) fn apart() -> Result<Self, SegmentError> {
+        Ok(Self { text: "\0".to_owned(), ..Self::new(b"apart")? })
+    }
+
     /// The id as text.
     #[must_use]
     pub fn as_str(&self) -> &str {

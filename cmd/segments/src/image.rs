@@ -389,9 +389,9 @@ fn page_in(file: &SqliteFile, size: usize, number: u32) -> Result<Page, SegmentE
 
 /// Unpacks a page.
 pub(crate) fn unpack_page(number: u32, packed: &[u8], size: usize) -> Result<Page, SegmentError> {
-    let page = zstd::bulk::decompress(packed, size).ok().filter(|page| page.len() == size);
+    let page = tako_sqlite::unpack_page(packed, size);
     let damaged = || ScriptError::Damaged(format!("page {number} cannot be read")).into();
-    page.map(Into::into).ok_or_else(damaged)
+    page.ok_or_else(damaged)
 }
 
 #[cfg(test)]

@@ -20,7 +20,9 @@
 //! Calls: node-core (reads and conditional writes), tako-sqlite. Called by: the gateway, and by node-core for
 //! requests of other processes ([`Segments::service`]).
 
+mod activity;
 mod call;
+mod client;
 mod collect;
 mod commit;
 mod error;
@@ -28,6 +30,7 @@ mod file;
 mod head;
 mod id;
 mod image;
+mod many;
 mod parts;
 mod pool;
 mod read;
@@ -44,15 +47,21 @@ use std::{
     time::Duration,
 };
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tako_flatbuf::{ChangeOutcome, Condition, SegmentHead};
+use tako_flatbuf::{ChangeOutcome, Condition, Record, SegmentHead};
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{page_bytes_of, split_file};
+use tako_sqlite::{page_bytes_of, skip_comments, split, split_file};
 use tako_types::{Version, limits::SEGMENT_BYTES_MAX};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
 
 use self::{
+    activity::Activity,
     call::Rest,
     collect::{Named, is_usable},
     commit::Job,
@@ -61,11 +70,24 @@ use self::{
     read::ReadJob,
     runs::dropped,
 };
-pub use self::{error::SegmentError, file::SqliteFile, id::SegmentId, pool::Launch, runs::Sizes};
-pub use tako_sqlite::{Format, Script, ScriptError, Value};
+pub use self::{
+    client::{Query, SqlClient, Table},
+    error::SegmentError,
+    file::SqliteFile,
+    id::SegmentId,
+    many::{Failed, ManyQuery, Overview, Report, Selection, literal_prefix},
+    pool::Launch,
+    runs::Sizes,
+};
+pub use tako_sqlite::{Format, Script, ScriptError, SqlValue, Value};
 
 /// Times that a change begins again because another one was faster.
 const TRIES: usize = 8;
+/// Most commits that a node has under way in one partition, so that all nodes stay below `PROMISES_MAX`.
+const COMMITS_MAX: usize = 96;
+
+/// Takes the pieces of a result, or the error that ends it.
+type RowSender = mpsc::Sender<Result<Bytes, SegmentError>>;
 
 /// Settings of SQL on this node.
 #[derive(Debug, Clone)]
@@ -83,15 +105,22 @@ pub struct Segments {
     /// This process among the writers of a segment; a random number.
     me: u64,
     last_commit: AtomicU64,
-    /// `None` in a process that runs no SQL, such as a proxy.
-    pool: Option<Pool>,
+    /// `None` in a process that opens no segments, such as a proxy.
+    pool: Option<Arc<Pool>>,
+    /// Reduces the rows of many segments, also in such a process.
+    reducers: Arc<Pool>,
+    /// Turns for commits. Partitions share them if there are more.
+    commits: [Semaphore; 64],
+    activity: Activity,
+    /// Ends the scripts of other processes, by their tickets.
+    tickets: Mutex<HashMap<u64, CancellationToken>>,
     sizes: Sizes,
     /// The tasks that write segments, each with its queue.
     writers: Mutex<HashMap<SegmentId, mpsc::Sender<Job>>>,
     /// Scripts that wait to read a segment together.
     reads: Mutex<HashMap<SegmentId, Vec<ReadJob>>>,
     /// Rows that other processes have not fetched yet, by cursor.
-    cursors: Mutex<HashMap<u64, Rest>>,
+    cursors: Mutex<HashMap<u64, (Rest, Instant)>>,
     /// The parts of the segment that a scrub has seen last.
     named: Mutex<Named>,
 }
@@ -120,16 +149,49 @@ pub enum Rows {
     Begun(Bytes, mpsc::Receiver<Result<Bytes, SegmentError>>),
 }
 
+impl Rows {
+    /// The next piece; `None` after the last one.
+    ///
+    /// # Errors
+    /// The error that ended the result.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, SegmentError> {
+        match self {
+            Self::Whole(first) | Self::Begun(first, _) if !first.is_empty() => {
+                Ok(Some(std::mem::take(first)))
+            }
+            Self::Whole(_) => Ok(None),
+            Self::Begun(_, rest) => rest.recv().await.transpose(),
+        }
+    }
+}
+
 impl Segments {
     /// Runs SQL here. With `None`, this process sends all SQL to nodes.
     #[must_use]
     pub fn new(options: Option<SegmentOptions>) -> Arc<Self> {
-        let sizes = options.as_ref().map_or_else(Sizes::default, |options| options.sizes);
+        let Some(SegmentOptions { launch, processes, sizes }) = options else {
+            return Self::of_proxy(Launch::Thread);
+        };
+        let pool = Arc::new(Pool::new(launch, processes));
+        Self::with(Some(pool.clone()), pool, sizes)
+    }
+
+    /// Sends scripts to nodes. Only those that reduce the rows of many segments run here.
+    #[must_use]
+    pub fn of_proxy(launch: Launch) -> Arc<Self> {
+        Self::with(None, Arc::new(Pool::new(launch, 1)), Sizes::default())
+    }
+
+    fn with(pool: Option<Arc<Pool>>, reducers: Arc<Pool>, sizes: Sizes) -> Arc<Self> {
         Arc::new(Self {
             sizes,
             me: rand::random(),
             last_commit: AtomicU64::new(0),
-            pool: options.map(Pool::new),
+            pool,
+            reducers,
+            commits: std::array::from_fn(|_| Semaphore::new(COMMITS_MAX)),
+            activity: Activity::default(),
+            tickets: Mutex::default(),
             writers: Mutex::default(),
             reads: Mutex::default(),
             cursors: Mutex::default(),
@@ -141,8 +203,9 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError`]. Only [`SegmentError::Unknown`] leaves open if the script was committed.
+    #[boxed]
     pub async fn run(
-        self: &Arc<Self>,
+        self: &'async_recursion Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         script: Script,
@@ -184,6 +247,7 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError`].
+    #[boxed]
     pub async fn download(
         &self,
         client: &Arc<QuorumClient>,
@@ -197,8 +261,9 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError`].
+    #[boxed]
     pub async fn upload(
-        self: &Arc<Self>,
+        self: &'async_recursion Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         condition: Condition,
@@ -238,11 +303,7 @@ impl Segments {
             if self.pool.is_none() {
                 self.check_at_a_node(client, id, &head).await?;
             }
-            let now = client.clock().now_micros();
-            if !head.parts.iter().all(|part| is_usable(part, now, &self.sizes)) {
-                return Err(SegmentError::Unavailable("the upload took too long; retry".into()));
-            }
-            replace(client, id, &condition, Some(&mut head)).await
+            replace(client, id, &condition, Some((&mut head, &self.sizes))).await
         };
         match replaced.await {
             Ok((version, _)) => Ok(version),
@@ -262,6 +323,7 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError::NotFound`] if there is none.
+    #[boxed]
     pub async fn delete(
         &self,
         client: &Arc<QuorumClient>,
@@ -302,13 +364,18 @@ impl Segments {
     }
 }
 
-/// True if the first word of a script reads. Such a script may write all the same, which SQLite notices.
+/// True if the first word of each statement reads. Such a script may write all the same, which SQLite notices.
 fn seems_to_read(sql: &str) -> bool {
-    let first =
-        sql.trim_start().split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
-    ["select", "with", "values", "explain", "pragma"]
-        .iter()
-        .any(|it| first.eq_ignore_ascii_case(it))
+    let reads = |statement: &str| {
+        let first = skip_comments(statement)
+            .split(|c: char| !c.is_ascii_alphabetic())
+            .next()
+            .unwrap_or_default();
+        ["select", "with", "values", "explain", "pragma"]
+            .iter()
+            .any(|it| first.eq_ignore_ascii_case(it))
+    };
+    reads(sql) && (!sql.contains(';') || split(sql).into_iter().all(reads))
 }
 
 fn deadline(client: &QuorumClient) -> Duration {
@@ -316,11 +383,18 @@ fn deadline(client: &QuorumClient) -> Duration {
 }
 
 /// The head of a segment that a majority holds. Without a version there is no segment, and the head is empty.
+#[boxed]
 async fn load(
     client: &QuorumClient,
     id: &SegmentId,
 ) -> Result<(Option<Version>, SegmentHead), SegmentError> {
-    let record = client.get_of_majority(&id.key(), deadline(client)).await?;
+    head_in(client, client.get_of_majority(&id.key(), deadline(client)).await?)
+}
+
+fn head_in(
+    client: &QuorumClient,
+    record: Option<Record>,
+) -> Result<(Option<Version>, SegmentHead), SegmentError> {
     match record.filter(|record| record.is_live_at(client.clock().now_micros())) {
         None => Ok((None, SegmentHead { life: rand::random(), ..SegmentHead::default() })),
         Some(record) => {
@@ -338,19 +412,22 @@ async fn replace(
     client: &QuorumClient,
     id: &SegmentId,
     condition: &Condition,
-    mut head: Option<&mut SegmentHead>,
+    mut head: Option<(&mut SegmentHead, &Sizes)>,
 ) -> Result<(Version, SegmentHead), SegmentError> {
     for _ in 0..TRIES {
         let (version, old) = load(client, id).await?;
         if !condition.holds(version) {
             return Err(SegmentError::Exists);
         }
-        if let Some(head) = &mut head {
+        if let Some((head, sizes)) = &mut head {
             let now = client.clock().now_micros();
+            if !head.parts.iter().all(|part| is_usable(part, now, sizes)) {
+                return Err(SegmentError::Unavailable("the upload took too long; retry".into()));
+            }
             head.dropped = old.dropped.clone();
             head.dropped.extend(old.parts.iter().map(|part| dropped(part, now)));
         }
-        let value = head.as_ref().map(|head| head.encode());
+        let value = head.as_ref().map(|(head, _)| head.encode());
         match parts::write(client, &id.key(), unchanged(version), value).await? {
             ChangeOutcome::Done { version, .. } => return Ok((version, old)),
             // Another change came between; judge again.

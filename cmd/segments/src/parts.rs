@@ -17,7 +17,7 @@ use tako_flatbuf::{
 };
 use tako_node_core::replication::{Change, QuorumClient, Read};
 use tako_sqlite::ScriptError;
-use tako_types::{Kind, StoredKey, Version, limits::PARTITIONS_MAX};
+use tako_types::{Kind, StoredKey, Version};
 
 use crate::{SegmentError, SegmentId, deadline};
 
@@ -174,14 +174,7 @@ impl SegmentId {
 
     /// Draws the number of a new part. Its key is in the head's partition, for any number of partitions.
     fn new_part(&self) -> u64 {
-        let partition = |key: &StoredKey| key.partition(PARTITIONS_MAX.ilog2());
-        let wanted = partition(&self.key());
-        loop {
-            let part = rand::random();
-            if partition(&self.part_key(part)) == wanted {
-                return part;
-            }
-        }
+        self.key().part_beside(rand::random())
     }
 }
 

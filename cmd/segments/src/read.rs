@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::Script;
+use tako_sqlite::{Script, ScriptError};
 use tako_types::Version;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     Answer, Rows, SegmentError, SegmentId, Segments, load,
-    pool::{Lease, Length, Pool},
+    pool::{Lane, Lease, Pool},
 };
 
 /// Rows of a long script that are gathered before its answer begins. Errors in them become an HTTP status.
@@ -40,6 +40,7 @@ impl Segments {
         id: &SegmentId,
         script: Script,
     ) -> Result<Answer, SegmentError> {
+        self.activity.count(id);
         let (answer, answered) = oneshot::channel();
         let is_first = {
             let mut reads = self.reads.lock();
@@ -57,9 +58,9 @@ impl Segments {
     async fn read_batch(self: Arc<Self>, client: Arc<QuorumClient>, id: SegmentId) {
         let Some(pool) = &self.pool else { return };
         loop {
-            let lease = pool.lease_to_read(&id, Length::Short).await;
+            let lease = pool.lease(&id, Lane::Short).await;
             let (jobs, is_last) = self.next_batch(&id);
-            match self.open_newest((pool, Length::Short), &client, &id, lease).await {
+            match self.open_newest((pool, Lane::Short), &client, &id, lease).await {
                 Ok((lease, version)) => {
                     self.answer_batch(&client, &id, lease, version, jobs).await;
                 }
@@ -92,7 +93,7 @@ impl Segments {
     /// Opens the version that a majority has now, unless it is open.
     async fn open_newest(
         &self,
-        (pool, length): (&Pool, Length),
+        (pool, lane): (&Pool, Lane),
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         mut lease: Lease,
@@ -106,7 +107,7 @@ impl Segments {
         drop(lease);
         let (version, image) = self.read_image(client, id).await?;
         let image = pool.prepare(image).await?;
-        lease = pool.lease_to_read(id, length).await;
+        lease = pool.lease(id, lane).await;
         if !lease.reads_at(id, version) {
             lease.open_view(id, version, image).await?;
         }
@@ -126,7 +127,7 @@ impl Segments {
         drop(lease);
         match queried {
             Ok(queried) => {
-                for (job, result) in jobs.into_iter().zip(queried) {
+                for (job, result) in jobs.into_iter().zip(queried.results) {
                     match result {
                         Some(result) => {
                             let answer =
@@ -143,7 +144,8 @@ impl Segments {
             }
             Err(error) => {
                 // One of them ended the process. Alone, only that one fails.
-                let is_alone = jobs.len() == 1;
+                let is_alone =
+                    jobs.len() == 1 && !matches!(error, SegmentError::Script(ScriptError::Time(_)));
                 for job in jobs {
                     if is_alone {
                         let _ = job.answer.send(Err(error.clone()));
@@ -160,30 +162,46 @@ impl Segments {
         self: Arc<Self>,
         client: Arc<QuorumClient>,
         id: SegmentId,
-        ReadJob { script, answer }: ReadJob,
+        ReadJob { script, mut answer }: ReadJob,
     ) {
         let Some(pool) = &self.pool else { return };
-        let lease = pool.lease_to_read(&id, Length::Long).await;
-        let opened = self.open_newest((pool, Length::Long), &client, &id, lease).await;
+        let lease = tokio::select! {
+            biased;
+            () = answer.closed() => return,
+            lease = pool.lease(&id, Lane::Long) => lease,
+        };
+        let opened = self.open_newest((pool, Lane::Long), &client, &id, lease).await;
         let (mut lease, version) = match opened {
-            Ok(opened) => opened,
+            Ok((lease, version)) => (lease, Some(version)),
             Err(error) => return drop(answer.send(Err(error))),
         };
         let (sender, rows) = mpsc::channel(4);
-        let gathered = tokio::spawn(async move {
-            let rows = begin(rows).await;
-            answer.send(rows.map(|rows| Answer { version: Some(version), rows })).is_ok()
-        });
-        if let Err(error) = lease.read(&id, version, &script, &sender).await {
-            let _ = sender.send(Err(error)).await;
-        }
-        drop(sender);
-        let _ = gathered.await;
+        let gather = async move {
+            tokio::select! {
+                biased;
+                () = answer.closed() => {}
+                rows = begin(rows) => drop(answer.send(rows.map(|rows| Answer { version, rows }))),
+            }
+        };
+        let read = async move {
+            tokio::select! {
+                biased;
+                // The client has left, so the process ends.
+                () = sender.closed() => {}
+                read = lease.read(&id, version, &script, &sender) => {
+                    drop(lease);
+                    if let Err(error) = read {
+                        let _ = sender.send(Err(error)).await;
+                    }
+                }
+            }
+        };
+        tokio::join!(gather, read);
     }
 }
 
 /// Gathers the first rows. An error among them fails the request.
-async fn begin(
+pub(crate) async fn begin(
     mut rows: mpsc::Receiver<Result<Bytes, SegmentError>>,
 ) -> Result<Rows, SegmentError> {
     let mut gathered = Vec::new();

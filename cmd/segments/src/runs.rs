@@ -168,6 +168,8 @@ pub(crate) async fn write_run(
     image: &Image,
     sizes: &Sizes,
 ) -> Result<SegmentPart, SegmentError> {
+    // A run is as old as its first part.
+    let micros = client.clock().now_micros();
     let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
     let bytes = image.pages.values().map(|page| page.len()).sum();
     let (part, bytes, is_index) = if image.is_near() && bytes <= sizes.part_bytes.min(longest) {
@@ -178,7 +180,7 @@ pub(crate) async fn write_run(
         (part, bytes, true)
     };
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-    Ok(SegmentPart { id: part, bytes, micros: client.clock().now_micros(), is_index })
+    Ok(SegmentPart { id: part, bytes, micros, is_index })
 }
 
 /// Writes many pages: parts in the order of the B-trees, then the index. Returns its number, and the bytes of all.

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use tako_flatbuf::{ChangeOutcome, Condition, SegmentHead};
 use tako_node_core::replication::{List, QuorumClient};
@@ -32,6 +33,7 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError`].
+    #[boxed]
     pub async fn schema(
         &self,
         client: &QuorumClient,
@@ -48,8 +50,9 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError`].
+    #[boxed]
     pub async fn put_schema(
-        self: &Arc<Self>,
+        self: &'async_recursion Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &str,
         sql: &str,
@@ -73,6 +76,7 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError`].
+    #[boxed]
     pub async fn schemas(&self, client: &QuorumClient) -> Result<Vec<String>, SegmentError> {
         let mut lister =
             client.list(List { namespace: NAMESPACE_SCHEMAS, prefix: Bytes::new(), after: None });
@@ -93,8 +97,9 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError::Invalid`] if there is no such schema.
+    #[boxed]
     pub async fn create(
-        self: &Arc<Self>,
+        self: &'async_recursion Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         schema: &str,
@@ -102,7 +107,9 @@ impl Segments {
         let sql = self.schema(client, schema).await?;
         let sql =
             sql.ok_or_else(|| SegmentError::Invalid(format!("there is no schema {schema}")))?;
-        self.run(client, id, Script { is_first: true, ..schema_script(&sql) }, true).await?;
+        if load(client, id).await?.0.is_none() {
+            self.run(client, id, Script { is_first: true, ..schema_script(&sql) }, true).await?;
+        }
         Ok(())
     }
 
@@ -110,6 +117,7 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError::NotFound`] if there is no segment.
+    #[boxed]
     pub async fn set_provisioned(
         &self,
         client: &QuorumClient,
@@ -137,6 +145,7 @@ impl Segments {
     ///
     /// # Errors
     /// [`SegmentError::NotFound`] if there is no segment.
+    #[boxed]
     pub async fn is_provisioned(
         &self,
         client: &QuorumClient,

@@ -184,10 +184,6 @@ impl Segments {
             }
         };
         for _ in 0..TRIES {
-            if !is_usable(&made, client.clock().now_micros(), &self.sizes) {
-                // A scrub may be about to delete it.
-                return;
-            }
             let Base { version, mut head } = match base.take() {
                 Some(base) => base,
                 None => match load(client, id).await {
@@ -198,6 +194,10 @@ impl Segments {
                     }
                 },
             };
+            if !is_usable(&made, client.clock().now_micros(), &self.sizes) {
+                // A scrub may be about to delete it.
+                return;
+            }
             if head.parts.iter().any(|part| part.id == made.id) {
                 // An earlier try did it, though its outcome was unknown.
                 *base = Some(Base { version, head });

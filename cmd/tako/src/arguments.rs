@@ -20,6 +20,7 @@ use crate::{
         migrate::MigrateArgs,
         node::NodeArgs,
         proxy::ProxyArgs,
+        sql::SqlArgs,
         tls::TlsCommandArgs,
         token::TokenArgs,
     },
@@ -62,6 +63,8 @@ pub(crate) enum Command {
     Proxy(ProxyArgs),
     /// Run a coordinator: it publishes the configuration
     Coordinator(CoordinatorArgs),
+    /// Open a shell for SQL on one segment or many
+    Sql(SqlArgs),
     /// Check a configuration and show what it means
     Check(CheckArgs),
     /// Move a running cluster to other nodes, buckets or quorums

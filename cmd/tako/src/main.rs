@@ -82,6 +82,7 @@ fn main() -> ExitCode {
 
 fn run(arguments: Arguments, events: Arc<EventLog>) -> Result<ExitCode, Failure> {
     let mut builder = match &arguments.command {
+        Command::Sql(args) => return command::sql::run(args),
         Command::Node(_) | Command::Proxy(_) => {
             descriptors::raise_limit();
             // The runtime has one thread per core, or as many as `TOKIO_WORKER_THREADS` says.
@@ -104,6 +105,7 @@ fn run(arguments: Arguments, events: Arc<EventLog>) -> Result<ExitCode, Failure>
             Command::Node(args) => command::node::run(args, events).await,
             Command::Proxy(args) => command::proxy::run(args, events).await,
             Command::Coordinator(args) => command::coordinator::run(args, events).await,
+            Command::Sql(_) => unreachable!("the shell runs without this runtime"),
             Command::Check(args) => command::check::run(&args),
             Command::Migrate(args) => command::migrate::run(args).await,
             Command::Ctl(args) => command::ctl::run(args).await,

@@ -4,9 +4,13 @@
 //! subcommand. Then `-id`, `-cfg`, `-v`, `-d`, `-l` and `-c ADDRESS PORT` have their old meaning. After
 //! `tako node` and the like, only `-id` and `-cfg` do. A flag without an equivalent is refused, and the
 //! message names its replacement. All other arguments stay unchanged.
+//!
+//! Linked as `trough-shell`, the program runs `tako sql`.
 
 use std::{ffi::OsString, path::Path};
 
+/// The name of Trough's shell.
+pub(crate) const TROUGH_SHELL: &str = "trough-shell";
 const ROLES: [&str; 4] = ["node", "proxy", "coordinator", "cluster"];
 
 /// Returns the advice for a flag that no longer exists.
@@ -38,6 +42,9 @@ pub(crate) fn translate(
     let mut arguments = arguments.into_iter();
     let Some(program) = arguments.next() else { return Ok(Vec::new()) };
     let name = Path::new(&program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    if name == TROUGH_SHELL {
+        return Ok([program, "sql".into()].into_iter().chain(arguments).collect());
+    }
     let role = match name.strip_prefix("tako-").filter(|role| ROLES.contains(role)) {
         Some(role) => role.to_owned(),
         None => return after_subcommand(program, arguments),

@@ -41,7 +41,7 @@ fn run() -> io::Result<()> {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     set_memory_limit(MEMORY_BYTES);
     let stream = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    serve(stream.try_clone()?, stream)
+    serve(stream)
 }
 
 /// The settings by which a node starts these processes: about one for each thread that serves requests.

@@ -15,7 +15,7 @@
 //! ```text
 //! history, dumps ─► keys (one view per key) ─► fresh, monotonic, rise, gone, kept, agree
 //!                                           └► linear, between
-//! (keys of edited values: linear alone; keys with siblings: siblings; listings: listed)
+//! (keys of edited values: linear alone; keys with siblings: siblings; listings: listed; SQL: transactions)
 //!                                              report ◄─ check_all
 //! ```
 
@@ -37,6 +37,7 @@ mod operation;
 mod report;
 mod rise;
 mod siblings;
+mod transactions;
 mod violation;
 
 pub use agree::replicas_agree;
@@ -54,4 +55,5 @@ pub use operation::{Op, Operation, Outcome, Seen, Version};
 pub use report::{Check, Options, Report, check_all};
 pub use rise::acks_rise;
 pub use siblings::siblings_are_kept;
+pub use transactions::{Effect, Transaction, transactions_are_linearizable};
 pub use violation::{Kind, Verdict, Violation};

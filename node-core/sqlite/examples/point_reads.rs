@@ -2,8 +2,8 @@
 //!
 //!     cargo run --release -p tako-sqlite --example point_reads [ROWS]
 //!
-//! Both run the same statement for random rows, from its text to its last row, in one thread. Prints the rates of
-//! fifteen rounds in turn, and the median ratio.
+//! Both run the same statement for random rows, in one thread: first with the key in its text, then prepared
+//! with a parameter. Prints the rates of the median round, and the range of the ratios.
 
 use std::{
     error::Error,
@@ -15,7 +15,7 @@ use rusqlite::Connection;
 use tako_sqlite::{Database, Limits, Script, Session, split_file};
 
 const ROUNDS: usize = 15;
-const ROUND: Duration = Duration::from_millis(400);
+const ROUND: Duration = Duration::from_millis(200);
 
 /// Reads random rows for a while, and returns how many a second.
 fn rate(rows: u64, mut read: impl FnMut(u64)) -> f64 {
@@ -50,29 +50,41 @@ fn main() -> Result<(), Box<dyn Error>> {
     let count = u32::try_from(pages.len())?;
     let mut session = Session::open(Database::new(page_bytes, count, pages, &limits), limits)?;
     let mut script = Script { is_read_only: true, time_millis: 60_000, ..Script::default() };
-    let mut ratios = Vec::new();
-    for _ in 0..ROUNDS {
-        let of_segment = rate(rows, |id| {
-            script.sql = format!("SELECT x FROM t WHERE id = {id}");
-            let mut bytes = 0;
-            let ran = session.run(&script, &mut |piece| {
-                bytes += piece.len();
-                Ok(())
+    for is_prepared in [false, true] {
+        let prepared = "SELECT x FROM t WHERE id = ?";
+        script.sql = prepared.to_owned();
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            let of_segment = rate(rows, |id| {
+                match is_prepared {
+                    true => script.params = serde_json::json!([id]),
+                    false => script.sql = format!("SELECT x FROM t WHERE id = {id}"),
+                }
+                let mut bytes = 0;
+                let ran = session.run(&script, &mut |piece| {
+                    bytes += piece.len();
+                    Ok(())
+                });
+                assert!(ran.is_ok() && 200 < bytes, "{ran:?}");
             });
-            assert!(ran.is_ok() && 200 < bytes, "{ran:?}");
-        });
-        let of_file = rate(rows, |id| {
-            let sql = format!("SELECT x FROM t WHERE id = {id}");
-            let read = plain.query_row(&sql, [], |row| row.get::<_, String>(0));
-            assert_eq!(black_box(read).map(|text| text.len()), Ok(200));
-        });
+            let mut statement = plain.prepare(prepared)?;
+            let of_file = rate(rows, |id| {
+                let text = |row: &rusqlite::Row<'_>| row.get::<_, String>(0);
+                let read = match is_prepared {
+                    true => statement.query_row([id.cast_signed()], text),
+                    false => plain.query_row(&format!("SELECT x FROM t WHERE id = {id}"), [], text),
+                };
+                assert_eq!(black_box(read).map(|text| text.len()), Ok(200));
+            });
+            rounds.push((of_segment / of_file, of_segment, of_file));
+        }
+        rounds.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let ((ratio, segment, file), least, most) =
+            (rounds[ROUNDS / 2], rounds[0].0, rounds[ROUNDS - 1].0);
+        let name = if is_prepared { "prepared" } else { "as text" };
         println!(
-            "segment {of_segment:.0}/s, file {of_file:.0}/s, ratio {:.2}",
-            of_segment / of_file
+            "{name}: segment {segment:.0}/s, file {file:.0}/s, ratio {ratio:.2} ({least:.2}–{most:.2})"
         );
-        ratios.push(of_segment / of_file);
     }
-    ratios.sort_by(f64::total_cmp);
-    println!("median ratio {:.2}", ratios[ROUNDS / 2]);
     Ok(())
 }

@@ -81,6 +81,9 @@ pub struct Database {
     changes_max: u64,
     /// `None` if all pages are held.
     rest: Option<Rest>,
+    /// True while commits are dropped.
+    is_read_only: bool,
+    has_dropped_commit: bool,
 }
 
 impl Database {
@@ -136,6 +139,11 @@ impl Database {
     #[must_use]
     pub fn has_changes(&self) -> bool {
         !self.changed.is_empty()
+    }
+
+    /// Bytes of the pages that [`Self::take_changes`] would return.
+    pub(crate) fn changed_bytes(&self) -> usize {
+        self.changed.len() * self.page_bytes
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -235,6 +243,10 @@ impl Database {
 
     /// Makes the changes of the transaction under way part of the database.
     pub(crate) fn commit(&mut self) {
+        if self.is_read_only {
+            self.has_dropped_commit = true;
+            return self.end();
+        }
         let written = std::mem::take(&mut self.written);
         if let Some(rest) = &mut self.rest {
             rest.kept.extend(written.keys());
@@ -252,6 +264,16 @@ impl Database {
             self.changed.insert(1);
         }
         self.count = self.count_now;
+    }
+
+    /// Says if the next script must only read.
+    pub(crate) fn set_read_only(&mut self, is_read_only: bool) {
+        (self.is_read_only, self.has_dropped_commit) = (is_read_only, false);
+    }
+
+    /// True if such a script has committed all the same. Then its connection has wrong pages in its cache.
+    pub(crate) fn has_dropped_commit(&self) -> bool {
+        self.has_dropped_commit
     }
 
     /// Ends a transaction. Changes that were not committed are dropped.

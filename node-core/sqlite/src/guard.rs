@@ -65,6 +65,8 @@ pub(crate) struct Findings {
     pub(crate) changes_connection: bool,
     /// True if the statement inserts rows.
     pub(crate) inserts: bool,
+    /// True if the statement does more than read or change rows.
+    pub(crate) is_special: bool,
 }
 
 /// Watches a connection; see the module.
@@ -76,8 +78,7 @@ impl Guard {
     pub(crate) fn watch(connection: &mut Connection) -> rusqlite::Result<Self> {
         let guard = Self::default();
         let findings = guard.0.clone();
-        connection
-            .authorizer(Some(move |context: AuthContext<'_>| judge(context.action, &findings)))?;
+        connection.authorizer(Some(move |context: AuthContext<'_>| judge(context, &findings)))?;
         Ok(guard)
     }
 
@@ -87,7 +88,22 @@ impl Guard {
     }
 }
 
-fn judge(action: AuthAction<'_>, findings: &Mutex<Findings>) -> Authorization {
+fn judge(context: AuthContext<'_>, findings: &Mutex<Findings>) -> Authorization {
+    let action = context.action;
+    match action {
+        AuthAction::Select
+        | AuthAction::Read { .. }
+        | AuthAction::Recursive
+        | AuthAction::Function { .. }
+        | AuthAction::Insert { .. }
+        | AuthAction::Update { .. }
+        | AuthAction::Delete { .. } => {}
+        _ => {
+            let mut findings = findings.lock();
+            findings.is_special = true;
+            findings.changes_connection |= context.database_name == Some("temp");
+        }
+    }
     let refusal = match action {
         AuthAction::Transaction { operation } => {
             findings.lock().transaction = Some(operation);

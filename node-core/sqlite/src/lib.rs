@@ -18,7 +18,9 @@ mod btree;
 mod database;
 mod functions;
 mod guard;
+mod items;
 mod output;
+mod packed;
 mod session;
 mod statements;
 #[allow(unsafe_code, reason = "SQLite calls a VFS through C pointers")]
@@ -27,5 +29,11 @@ pub mod worker;
 
 pub use btree::{in_tree_order, is_inner};
 pub use database::{Database, Page, PageSource, Pages, page_bytes_of, page_of_file, split_file};
+pub use items::{Item, ItemKind, items, put_item};
 pub use output::{Format, Output};
-pub use session::{Limits, Script, ScriptError, Session, Summary, Value, set_memory_limit};
+pub use packed::{pack_page, put_packed, unpack_page};
+pub use rusqlite::types::{Value as SqlValue, ValueRef};
+pub use session::{
+    Limits, Script, ScriptError, Session, Summary, Value, set_memory_limit, with_segment,
+};
+pub use statements::{Extent, first_statement, skip_comments, split};

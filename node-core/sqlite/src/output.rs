@@ -6,14 +6,16 @@
 //! | `Lines` | one JSON object for each row |
 //! | `Csv` | spreadsheets: a line of names, then the rows (RFC 4180) |
 //! | `Objects` | Trough's clients: a JSON array of objects |
+//! | `Stream` | the shell: a line with `columns`, one JSON array for each row, a line with `changes` |
+//! | `Items` | other processes (`items.rs`) |
 //!
 //! The bytes go out in pieces, so a long result needs no memory.
-
-use std::io;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
+
+use crate::{ItemKind, put_item};
 
 /// Bytes that are gathered before they go out.
 const PIECE_BYTES: usize = 64 << 10;
@@ -31,13 +33,15 @@ pub enum Format {
     Csv,
     /// A JSON array of objects.
     Objects,
+    /// Lines of JSON: an array for each row, an object for everything else.
+    Stream,
+    /// Binary, with the exact types.
+    Items,
 }
 
 /// The result of a script, while it is written.
-pub struct Output<'a> {
+pub struct Output {
     format: Format,
-    /// Takes each piece.
-    sink: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
     buffer: Vec<u8>,
     /// For objects: each column's name as JSON, with the colon.
     names: Vec<Vec<u8>>,
@@ -45,17 +49,40 @@ pub struct Output<'a> {
     has_columns: bool,
 }
 
-impl<'a> Output<'a> {
-    /// Writes to `sink`, piece by piece.
-    pub fn new(format: Format, sink: &'a mut dyn FnMut(&[u8]) -> io::Result<()>) -> Self {
+impl Output {
+    /// Begins a result.
+    #[must_use]
+    pub fn new(format: Format) -> Self {
         let (buffer, names) = (Vec::with_capacity(512), Vec::new());
-        Self { format, sink, buffer, names, rows: 0, has_columns: false }
+        Self { format, buffer, names, rows: 0, has_columns: false }
     }
 
-    pub(crate) fn columns<'n>(&mut self, names: impl Iterator<Item = &'n str>) {
+    /// True if enough bytes are gathered for a piece.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        PIECE_BYTES <= self.buffer.len()
+    }
+
+    /// Returns the bytes that were written since the last call.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.buffer)
+    }
+
+    /// Writes a line of JSON between the rows.
+    pub fn line(&mut self, value: &serde_json::Value) {
+        put_json(&mut self.buffer, value);
+        self.buffer.push(b'\n');
+    }
+
+    /// Names the columns of the following rows.
+    pub fn columns<'n>(&mut self, names: impl Iterator<Item = &'n str>) {
         self.has_columns = true;
-        let names: Vec<String> = names.map(str::to_owned).collect();
+        let names: Vec<&str> = names.collect();
         match self.format {
+            Format::Stream => self.line(&serde_json::json!({ "columns": names })),
+            Format::Items => {
+                put_item(&mut self.buffer, ItemKind::Columns, names.into_iter().map(Into::into));
+            }
             Format::Json => {
                 self.buffer.extend_from_slice(b"{\"columns\":");
                 put_json(&mut self.buffer, &names);
@@ -66,7 +93,7 @@ impl<'a> Output<'a> {
                 put_csv(&mut self.buffer, names);
             }
             Format::Lines | Format::Objects => {
-                let with_colon = |name: &String| {
+                let with_colon = |name: &&str| {
                     let mut out = Vec::new();
                     put_json(&mut out, name);
                     out.push(b':');
@@ -80,21 +107,21 @@ impl<'a> Output<'a> {
         }
     }
 
-    pub(crate) fn row<'r>(&mut self, values: impl Iterator<Item = ValueRef<'r>>) -> io::Result<()> {
+    /// Writes a row.
+    pub fn row<'r>(&mut self, values: impl Iterator<Item = ValueRef<'r>>) {
         let is_first = self.rows == 0;
         self.rows += 1;
         let out = &mut self.buffer;
         match self.format {
             Format::Json => {
-                out.extend_from_slice(if is_first { b"\n[" } else { b",\n[" });
-                for (at, value) in values.enumerate() {
-                    if 0 < at {
-                        out.push(b',');
-                    }
-                    put_value(out, value);
-                }
-                out.push(b']');
+                out.extend_from_slice(if is_first { b"\n" } else { b",\n" });
+                put_array(out, values);
             }
+            Format::Stream => {
+                put_array(out, values);
+                out.push(b'\n');
+            }
+            Format::Items => put_item(out, ItemKind::Row, values),
             Format::Csv => put_csv(out, values),
             Format::Lines | Format::Objects => {
                 if self.format == Format::Objects && !is_first {
@@ -114,34 +141,62 @@ impl<'a> Output<'a> {
                 }
             }
         }
-        if PIECE_BYTES <= self.buffer.len() {
-            (self.sink)(&self.buffer)?;
-            self.buffer.clear();
-        }
-        Ok(())
     }
 
-    /// Ends the result. `changes` is the number of rows that the script changed.
-    pub(crate) fn end(mut self, changes: u64, rowid: Option<i64>) -> io::Result<()> {
+    /// Ends the result of one script. `changes` is the number of rows that it changed.
+    pub(crate) fn end(&mut self, changes: u64, rowid: Option<i64>) {
         let out = &mut self.buffer;
         match self.format {
-            Format::Json => {
-                out.extend_from_slice(if self.has_columns { b"\n]," } else { b"{" });
-                out.extend_from_slice(format!("\"changes\":{changes}").as_bytes());
+            Format::Json | Format::Stream => {
+                let has_rows = self.has_columns && self.format == Format::Json;
+                out.extend_from_slice(if has_rows { b"\n]," } else { b"{" });
+                out.extend_from_slice(b"\"changes\":");
+                put_json(out, &changes);
                 if let Some(rowid) = rowid {
-                    out.extend_from_slice(format!(",\"last_insert_rowid\":{rowid}").as_bytes());
+                    out.extend_from_slice(b",\"last_insert_rowid\":");
+                    put_json(out, &rowid);
                 }
                 out.extend_from_slice(b"}\n");
+            }
+            Format::Items => {
+                let rowid = rowid.map_or(ValueRef::Null, ValueRef::Integer);
+                put_item(out, ItemKind::End, [ValueRef::Integer(changes.cast_signed()), rowid]);
             }
             Format::Objects if self.has_columns => out.push(b']'),
             Format::Objects => out.extend_from_slice(b"[]"),
             Format::Lines | Format::Csv => {}
         }
-        match self.buffer.is_empty() {
-            true => Ok(()),
-            false => (self.sink)(&self.buffer),
+    }
+
+    /// Ends the result of many segments. `report` is a JSON object with at least one field.
+    pub fn end_with(&mut self, report: &str) {
+        let out = &mut self.buffer;
+        match self.format {
+            Format::Json => {
+                let empty = b"{\"columns\":[],\"rows\":[],";
+                out.extend_from_slice(if self.has_columns { b"\n]," } else { empty });
+                out.extend_from_slice(report.trim_start_matches('{').as_bytes());
+                out.push(b'\n');
+            }
+            Format::Lines | Format::Stream => {
+                out.extend_from_slice(report.as_bytes());
+                out.push(b'\n');
+            }
+            Format::Items => put_item(out, ItemKind::Report, [report.into()]),
+            Format::Objects | Format::Csv => self.end(0, None),
         }
     }
+}
+
+fn put_array<'r>(out: &mut Vec<u8>, values: impl Iterator<Item = ValueRef<'r>>) {
+    out.push(b'[');
+    for (at, value) in values.enumerate() {
+        if 0 < at {
+            out.push(b',');
+        }
+        put_value(out, value);
+    }
+    out.push(b']');
 }
 
 fn put_json(out: &mut Vec<u8>, value: &impl Serialize) {
@@ -160,6 +215,11 @@ fn put_value(out: &mut Vec<u8>, value: ValueRef<'_>) {
         ValueRef::Real(number) => {
             out.extend_from_slice(if 0.0 < number { b"9e999" } else { b"-9e999" });
         }
+        ValueRef::Text(text) if is_plain(text) => {
+            out.push(b'"');
+            out.extend_from_slice(text);
+            out.push(b'"');
+        }
         ValueRef::Text(text) => put_json(out, &String::from_utf8_lossy(text)),
         ValueRef::Blob(bytes) => {
             out.extend_from_slice(b"{\"base64\":\"");
@@ -167,6 +227,12 @@ fn put_value(out: &mut Vec<u8>, value: ValueRef<'_>) {
             out.extend_from_slice(b"\"}");
         }
     }
+}
+
+/// True for ASCII that JSON does not escape. The loop has no early end, so it compares many bytes at once.
+fn is_plain(text: &[u8]) -> bool {
+    let is_plain = |byte: &u8| (0x20..0x80).contains(byte) & (*byte != b'"') & (*byte != b'\\');
+    text.iter().fold(true, |all, byte| all & is_plain(byte))
 }
 
 fn put_csv<'r>(out: &mut Vec<u8>, values: impl Iterator<Item = ValueRef<'r>>) {

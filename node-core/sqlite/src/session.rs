@@ -6,7 +6,12 @@
 //! A session has one connection. No state of a script reaches the next one: after a script that made temporary
 //! tables or settings, the connection is opened anew.
 
+mod params;
+mod prepared;
+mod results;
+
 use std::{
+    cell::RefCell,
     io,
     sync::{
         Arc,
@@ -15,16 +20,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 use parking_lot::Mutex;
 use rusqlite::{
     Connection, ErrorCode, OpenFlags, Statement, config::DbConfig, hooks::TransactionOperation,
-    limits::Limit, types::Value as SqlValue,
+    limits::Limit,
 };
 use serde::{Deserialize, Serialize};
 pub use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::results::with_segment;
+use self::{params::Params, prepared::KeptStatements};
 use crate::{
     database::Database,
     functions,
@@ -40,9 +46,13 @@ const STEPS_PER_LOOK: i32 = 10_000;
 const KEPT_ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Time for which requests with a key are remembered.
 const REMEMBERED_SECONDS: i64 = 24 * 3600;
-/// The table of these requests.
+/// The table of these requests. The index finds the expired ones.
 const REQUESTS: &str = "CREATE TABLE IF NOT EXISTS tako_requests \
-    (key TEXT PRIMARY KEY, body INTEGER, at INTEGER, answer BLOB) WITHOUT ROWID";
+    (key TEXT PRIMARY KEY, body INTEGER, at INTEGER, answer BLOB) WITHOUT ROWID; \
+    CREATE INDEX IF NOT EXISTS tako_requests_at ON tako_requests (at)";
+/// Forgets some expired requests: more than a script adds, but not a whole day's at once.
+const FORGET: &str =
+    "DELETE FROM tako_requests WHERE key IN (SELECT key FROM tako_requests WHERE at < ?1 LIMIT 16)";
 
 /// Sizes that a script may reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +140,9 @@ pub struct Session {
     limits: Limits,
     connection: Connection,
     guard: Guard,
+    /// True if the next script needs a new connection.
+    is_stale: bool,
+    kept: RefCell<KeptStatements>,
     /// Microseconds after `begun` at which the script must end.
     ends_micros: Arc<AtomicU64>,
     begun: Instant,
@@ -141,7 +154,14 @@ impl Session {
     /// # Errors
     /// [`ScriptError`] if SQLite refuses it.
     pub fn open(database: Database, limits: Limits) -> Result<Self, ScriptError> {
-        Self::connect(Arc::new(Mutex::new(database)), limits).map_err(|error| judged(&error, 0))
+        Self::connect(Arc::new(Mutex::new(database)), limits, true)
+            .map_err(|error| judged(&error, 0))
+    }
+
+    /// Opens a connection for one script that only reads.
+    pub(crate) fn open_to_read(database: Database, limits: Limits) -> Result<Self, ScriptError> {
+        Self::connect(Arc::new(Mutex::new(database)), limits, false)
+            .map_err(|error| judged(&error, 0))
     }
 
     /// The pages.
@@ -150,7 +170,11 @@ impl Session {
         &self.database
     }
 
-    fn connect(database: Arc<Mutex<Database>>, limits: Limits) -> rusqlite::Result<Self> {
+    fn connect(
+        database: Arc<Mutex<Database>>,
+        limits: Limits,
+        may_write: bool,
+    ) -> rusqlite::Result<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name = format!("segment-{}", NEXT.fetch_add(1, Ordering::Relaxed));
         vfs::offer(&name, &database);
@@ -158,10 +182,12 @@ impl Session {
             | OpenFlags::SQLITE_OPEN_CREATE
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags_and_vfs(&name, flags, vfs::NAME)?;
-        // Each commit is caught by the VFS, so SQLite needs neither a journal on disk nor a sync.
-        connection.execute_batch(
-            "PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA cache_size=-8192",
-        )?;
+        if may_write {
+            // Each commit is caught by the VFS, so SQLite needs neither a journal on disk nor a sync.
+            connection.execute_batch(
+                "PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA cache_size=-8192",
+            )?;
+        }
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, limits.value_bytes)?;
@@ -172,7 +198,16 @@ impl Session {
             move || u128::from(ends.load(Ordering::Relaxed)) < begun.elapsed().as_micros();
         connection.progress_handler(STEPS_PER_LOOK, Some(is_late))?;
         let guard = Guard::watch(&mut connection)?;
-        Ok(Self { database, limits, connection, guard, ends_micros, begun })
+        Ok(Self {
+            database,
+            limits,
+            connection,
+            guard,
+            is_stale: false,
+            kept: RefCell::default(),
+            ends_micros,
+            begun,
+        })
     }
 
     /// Runs a script, and writes its rows to `sink`. After an error, the database is as before.
@@ -184,6 +219,11 @@ impl Session {
         script: &Script,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<Summary, ScriptError> {
+        if self.is_stale {
+            *self = Self::connect(self.database.clone(), self.limits, true)
+                .map_err(|error| judged(&error, 0))?;
+        }
+        self.database.lock().set_read_only(script.is_read_only);
         let ends = self.begun.elapsed() + Duration::from_millis(script.time_millis);
         self.ends_micros.store(ends.as_micros() as u64, Ordering::Relaxed);
         let mut changes_connection = false;
@@ -199,12 +239,11 @@ impl Session {
         if !self.connection.is_autocommit() && self.connection.execute_batch("ROLLBACK").is_err() {
             changes_connection = true;
         }
-        if changes_connection {
-            match Self::connect(self.database.clone(), self.limits) {
-                Ok(fresh) => *self = fresh,
-                Err(error) => done = Err(judged(&error, 0)),
-            }
+        // Some statements write although SQLite calls them read-only, such as `PRAGMA optimize`.
+        if self.database.lock().has_dropped_commit() {
+            (done, changes_connection) = (Err(ScriptError::Writes), true);
         }
+        self.is_stale = changes_connection;
         done
     }
 
@@ -217,12 +256,14 @@ impl Session {
         if script.is_read_only {
             return self.run_statements(script, sink, changes_connection);
         }
-        self.connection.execute_batch("BEGIN IMMEDIATE")?;
+        self.connection.prepare_cached("BEGIN IMMEDIATE")?.raw_execute()?;
         let summary = match &script.key {
             None => self.run_statements(script, sink, changes_connection)?,
             Some(key) => self.run_once(script, key, sink, changes_connection)?,
         };
-        self.connection.execute_batch("COMMIT")?;
+        // A commit that is interrupted could have happened, although the script fails.
+        self.ends_micros.store(u64::MAX, Ordering::Relaxed);
+        self.connection.prepare_cached("COMMIT")?.raw_execute()?;
         Ok(summary)
     }
 
@@ -236,11 +277,10 @@ impl Session {
     ) -> Result<Summary, Failure> {
         self.connection.execute_batch(REQUESTS)?;
         let body = digest(script);
-        let known = self.connection.query_row(
-            "SELECT body, answer FROM tako_requests WHERE key = ?1",
-            [key],
-            |row| Ok((row.get::<_, i64>(0)?, row.get::<_, Option<Vec<u8>>>(1)?)),
-        );
+        let known = self
+            .connection
+            .prepare_cached("SELECT body, answer FROM tako_requests WHERE key = ?1")?
+            .query_row([key], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, Option<Vec<u8>>>(1)?)));
         match known {
             Ok((known, _)) if known != body => return Err(ScriptError::KeyReused.into()),
             Ok((_, answer)) => {
@@ -260,12 +300,10 @@ impl Session {
         let summary = self.run_statements(script, &mut kept, changes_connection)?;
         let answer = Some(answer).filter(|answer| answer.len() <= KEPT_ANSWER_BYTES_MAX);
         let now = script.now_seconds;
+        self.connection.prepare_cached(FORGET)?.execute([now - REMEMBERED_SECONDS])?;
         self.connection
-            .execute("DELETE FROM tako_requests WHERE at < ?1", [now - REMEMBERED_SECONDS])?;
-        self.connection.execute(
-            "INSERT INTO tako_requests VALUES (?1, ?2, ?3, ?4)",
-            (key, body, now, answer),
-        )?;
+            .prepare_cached("INSERT INTO tako_requests VALUES (?1, ?2, ?3, ?4)")?
+            .execute((key, body, now, answer))?;
         Ok(summary)
     }
 
@@ -275,22 +313,24 @@ impl Session {
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
         changes_connection: &mut bool,
     ) -> Result<Summary, Failure> {
-        // The statements of this file were judged too.
-        self.guard.take();
+        let mut kept = self.kept.borrow_mut();
+        kept.begin_script();
+        // Without parameters, the values are in the text, so it seldom comes again.
+        let may_repeat = !script.params.is_null();
         let statements = split(&script.sql);
         let before = self.connection.total_changes();
-        let mut output = Output::new(script.format, sink);
+        let mut output = Output::new(script.format);
         let mut params = Params::new(&script.params)?;
         let mut inserts = false;
         for (at, sql) in statements.iter().enumerate() {
-            let prepared = self.connection.prepare(sql);
-            let findings = self.guard.take();
+            let (prepared, findings) = kept.prepare(&self.connection, &self.guard, sql, may_repeat);
             *changes_connection |= findings.changes_connection;
             inserts |= findings.inserts;
             if let Some(refusal) = findings.refusal {
                 return Err(ScriptError::Sql(refusal).into());
             }
-            let mut statement = prepared?;
+            let mut prepared = prepared?;
+            let statement = prepared.statement();
             let is_last = at + 1 == statements.len();
             if is_outer(&findings, at == 0, is_last)? {
                 continue;
@@ -298,8 +338,8 @@ impl Session {
             if script.is_read_only && !statement.readonly() {
                 return Err(ScriptError::Writes.into());
             }
-            params.bind(&mut statement)?;
-            run_statement(&mut statement, is_last.then_some(&mut output))?;
+            params.bind(statement)?;
+            run_statement(statement, is_last.then_some(&mut output), sink)?;
             if !script.is_read_only && self.connection.is_autocommit() {
                 let text = "a statement ended the transaction, so nothing of the script was stored";
                 return Err(ScriptError::Sql(text.into()).into());
@@ -308,7 +348,8 @@ impl Session {
         params.end()?;
         let changes = self.connection.total_changes() - before;
         let rowid = if inserts { Some(self.connection.last_insert_rowid()) } else { None };
-        output.end(changes, rowid).map_err(|error| unsent(&error))?;
+        output.end(changes, rowid);
+        sink(&output.take()).map_err(|error| unsent(&error))?;
         Ok(Summary { changes, is_repeated: false })
     }
 }
@@ -332,7 +373,8 @@ fn is_outer(findings: &Findings, is_first: bool, is_last: bool) -> Result<bool, 
 /// Runs a statement to its end. Its rows go to `output`, if there is one.
 fn run_statement(
     statement: &mut Statement<'_>,
-    mut output: Option<&mut Output<'_>>,
+    mut output: Option<&mut Output>,
+    sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), Failure> {
     let columns = statement.column_count();
     if let Some(output) = &mut output
@@ -345,81 +387,13 @@ fn run_statement(
         if let Some(output) = &mut output {
             let values =
                 (0..columns).map(|at| row.get_ref(at).unwrap_or(rusqlite::types::ValueRef::Null));
-            output.row(values).map_err(|error| unsent(&error))?;
+            output.row(values);
+            if output.is_full() {
+                sink(&output.take()).map_err(|error| unsent(&error))?;
+            }
         }
     }
     Ok(())
-}
-
-/// Parameters of a script. Its statements take those of an array one after the other.
-enum Params<'a> {
-    List(std::slice::Iter<'a, Value>),
-    Named(&'a serde_json::Map<String, Value>),
-}
-
-impl<'a> Params<'a> {
-    fn new(params: &'a Value) -> Result<Self, Failure> {
-        match params {
-            Value::Null => Ok(Self::List([].iter())),
-            Value::Array(values) => Ok(Self::List(values.iter())),
-            Value::Object(values) => Ok(Self::Named(values)),
-            _ => Err(ScriptError::Sql("params is neither an array nor an object".into()).into()),
-        }
-    }
-
-    fn bind(&mut self, statement: &mut Statement<'_>) -> Result<(), Failure> {
-        for index in 1..=statement.parameter_count() {
-            let name = statement.parameter_name(index).map(str::to_owned);
-            let value = match self {
-                Self::List(values) => values.next(),
-                // Names begin with `:`, `@` or `$`; the object may leave that out.
-                Self::Named(values) => name.as_ref().and_then(|name| {
-                    values.get(name).or_else(|| values.get(name.get(1..).unwrap_or_default()))
-                }),
-            };
-            let Some(value) = value else {
-                let name = name.unwrap_or_else(|| format!("number {index}"));
-                let text = format!("the parameter {name} has no value in params");
-                return Err(ScriptError::Sql(text).into());
-            };
-            statement.raw_bind_parameter(index, sql_value(value)?)?;
-        }
-        Ok(())
-    }
-
-    fn end(self) -> Result<(), Failure> {
-        match self {
-            Self::List(values) if 0 < values.len() => {
-                let text = format!("params has {} more values than the script takes", values.len());
-                Err(ScriptError::Sql(text).into())
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-fn sql_value(value: &Value) -> Result<SqlValue, Failure> {
-    Ok(match value {
-        Value::Null => SqlValue::Null,
-        Value::Bool(value) => SqlValue::Integer((*value).into()),
-        Value::Number(number) => match (number.as_i64(), number.as_f64()) {
-            (Some(number), _) => SqlValue::Integer(number),
-            (None, Some(number)) => SqlValue::Real(number),
-            (None, None) => SqlValue::Null,
-        },
-        Value::String(text) => SqlValue::Text(text.clone()),
-        Value::Object(fields) if fields.len() == 1 && fields.contains_key("base64") => {
-            let bytes =
-                fields["base64"].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
-            SqlValue::Blob(
-                bytes.ok_or_else(|| ScriptError::Sql("a base64 value cannot be read".into()))?,
-            )
-        }
-        Value::Array(_) | Value::Object(_) => {
-            let text = "a parameter is a number, a text, a boolean, null or {\"base64\": …}";
-            return Err(ScriptError::Sql(text.into()).into());
-        }
-    })
 }
 
 /// A number for the content of a request, by which a repeated one is recognised.

@@ -4,11 +4,12 @@
 //! with `END`. A wrong split is harmless: SQLite then reports incomplete input.
 
 /// The statements of a script, without the semicolons. Parts with nothing but comments are left out.
-pub(crate) fn split(script: &str) -> Vec<&str> {
+#[must_use]
+pub fn split(script: &str) -> Vec<&str> {
     let mut statements = Vec::new();
     let mut rest = script;
     while !rest.is_empty() {
-        let (length, has_words) = first(rest);
+        let Extent { length, has_words, .. } = first_statement(rest, &|_| false);
         if has_words {
             statements.push(rest[..length].trim_end_matches(';').trim());
         }
@@ -17,21 +18,55 @@ pub(crate) fn split(script: &str) -> Vec<&str> {
     statements
 }
 
-/// Length of the first statement with its semicolon, and whether it has anything but comments.
-fn first(script: &str) -> (usize, bool) {
+/// The first statement of a script.
+#[derive(Debug, Clone, Copy)]
+pub struct Extent {
+    /// Its length with the semicolon.
+    pub length: usize,
+    /// True if it has anything but comments.
+    pub has_words: bool,
+    /// True if the script ends within quotes, brackets or a trigger.
+    pub is_open: bool,
+    /// True if a semicolon ends it.
+    pub has_semicolon: bool,
+}
+
+/// A script without the spaces and comments at its start.
+#[must_use]
+pub fn skip_comments(mut script: &str) -> &str {
+    loop {
+        script = script.trim_start();
+        let end = match script.get(..2) {
+            Some("--") => "\n",
+            Some("/*") => "*/",
+            _ => return script,
+        };
+        script = script[2..].split_once(end).map_or("", |(_, rest)| rest);
+    }
+}
+
+/// Finds the end of the first statement. `ends_before` may end it without a semicolon: it gets the offset of
+/// each line that begins outside of quotes, brackets and triggers.
+pub fn first_statement(script: &str, ends_before: &dyn Fn(usize) -> bool) -> Extent {
     let bytes = script.as_bytes();
     let mut at = 0;
     let mut words: Vec<&str> = Vec::new();
     let mut previous = "";
-    let (mut in_trigger, mut has_words) = (false, false);
+    let may_create = skip_comments(script).starts_with(['c', 'C', 'e', 'E']);
+    let (mut in_trigger, mut has_ended, mut has_words) = (false, false, false);
+    let (mut depth, mut in_quotes) = (0, false);
+    let is_end = |word: &str| word.eq_ignore_ascii_case("end");
     while at < bytes.len() {
+        let begins_line = has_words && matches!(bytes[at - 1], b'\n' | b'\r');
+        if begins_line && depth <= 0 && (!in_trigger || has_ended) && ends_before(at) {
+            return Extent { length: at, has_words, is_open: false, has_semicolon: false };
+        }
         let rest = &script[at..];
         let end = match bytes[at] {
             b';' => {
                 at += 1;
-                // Only an `END` right before the semicolon ends a trigger.
-                if !in_trigger || previous.eq_ignore_ascii_case("end") {
-                    return (at, has_words);
+                if !in_trigger || has_ended {
+                    return Extent { length: at, has_words, is_open: false, has_semicolon: true };
                 }
                 previous = "";
                 continue;
@@ -44,8 +79,15 @@ fn first(script: &str) -> (usize, bool) {
                 at += rest[2..].find("*/").map_or(rest.len(), |end| end + 4);
                 continue;
             }
-            quote @ (b'\'' | b'"' | b'`') => quoted(rest, quote),
-            b'[' => quoted(rest, b']'),
+            quote @ (b'\'' | b'"' | b'`' | b'[') => {
+                let length = quoted(rest, if quote == b'[' { ']' } else { quote.into() });
+                in_quotes = length.is_none();
+                length.unwrap_or(rest.len())
+            }
+            bracket @ (b'(' | b')') => {
+                depth += if bracket == b'(' { 1 } else { -1 };
+                1
+            }
             byte if byte.is_ascii_whitespace() => {
                 at += 1;
                 continue;
@@ -56,15 +98,22 @@ fn first(script: &str) -> (usize, bool) {
             _ => 1,
         };
         has_words = true;
+        // Only an `END` between two semicolons ends a trigger. Any other ends a `CASE`.
+        has_ended = previous.is_empty() && is_end(&rest[..end]);
         previous = &rest[..end];
         // `CREATE TRIGGER` and `CREATE TEMP TRIGGER`, also after `EXPLAIN`.
-        if words.len() < 6 && !in_trigger {
+        if may_create && words.len() < 6 && !in_trigger {
             words.push(previous);
             in_trigger = begins_trigger(&words);
         }
         at += end;
     }
-    (script.len(), has_words)
+    Extent {
+        length: script.len(),
+        has_semicolon: false,
+        has_words,
+        is_open: in_quotes || 0 < depth || (in_trigger && !has_ended),
+    }
 }
 
 fn is_word(byte: u8) -> bool {
@@ -78,20 +127,9 @@ fn begins_trigger(words: &[&str]) -> bool {
     matches!(words.as_slice(), [create, trigger] if is(create, &["create"]) && is(trigger, &["trigger"]))
 }
 
-/// Length of a quoted text at the start of `text`. A doubled quote stays within it.
-fn quoted(text: &str, quote: u8) -> usize {
-    let bytes = text.as_bytes();
-    let mut at = 1;
-    while at < bytes.len() {
-        if bytes[at] == quote {
-            if quote == b']' || bytes.get(at + 1) != Some(&quote) {
-                return at + 1;
-            }
-            at += 1;
-        }
-        at += 1;
-    }
-    text.len()
+/// Length of a quoted text at the start of `text`; `None` if it has no end. A doubled quote just begins another.
+fn quoted(text: &str, quote: char) -> Option<usize> {
+    text[1..].find(quote).map(|at| at + 2)
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Runs scripts for another process, over a pair of byte streams.
+//! Runs scripts for another process, over a socket.
 //!
 //! ```text
 //! Open{session, pages} ─►                     Run{session, script} ─►
 //!                                             ◄─ Need{page}   pages ─►
-//!                                             ◄─ piece of rows, … ◄─ changed pages ◄─ Done
+//!                                             ◄─ piece of rows, … ◄─ result
+//! Query, Write, Map ─►   ◄─ rows of all scripts ◄─ changed pages ◄─ BatchEnd
 //! ```
 //! A large database is opened without its pages. While a script runs, the worker asks for those that it reads.
 //!
@@ -11,9 +12,12 @@
 //! pages. Both ends are the same program, so the format has no versions. The worker answers one order after the
 //! other. It decides nothing: the other end says when a session begins and ends.
 
+mod batch;
+
 use std::{
     collections::HashMap,
     io::{self, BufReader, BufWriter, Read, Write},
+    os::unix::net::UnixStream,
     sync::Arc,
 };
 
@@ -21,16 +25,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use self::batch::Batch;
 use crate::{
     database::{Database, PageSource, Pages},
-    session::{Limits, Script, ScriptError, Session, Summary},
+    session::{Limits, Script, ScriptError, Session},
 };
 
-/// Longest result of a script that writes. Its rows wait until the change is durable.
-const HELD_ROWS_MAX: usize = 16 << 20;
-/// Longest result of a short script, and the time that it may take.
-const SHORT_BYTES: usize = 64 << 10;
-const SHORT_MILLIS: u64 = 20;
+/// Bytes that are read or written at once. A usual answer fits, so it wakes the other process only once.
+const BUFFER_BYTES: usize = 128 << 10;
 /// Longest frame.
 const FRAME_MAX: usize = 1 << 30;
 
@@ -38,7 +40,7 @@ const FRAME_MAX: usize = 1 << 30;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// An [`Order`], or a [`Done`].
+    /// An [`Order`], or the end of its answer.
     Json = 1,
     /// Pages, as [`put_pages`] writes them.
     Pages = 2,
@@ -75,7 +77,7 @@ pub enum Order {
         /// frame of JSON.
         is_partial: bool,
     },
-    /// Runs a script.
+    /// Runs a script, and sends its rows as they come. Changed pages are not sent.
     Run {
         /// Number of the session.
         session: u64,
@@ -89,6 +91,29 @@ pub enum Order {
         /// The scripts.
         scripts: Vec<Script>,
     },
+    /// Runs scripts that may write, and answers all at once.
+    Write {
+        /// Number of the session.
+        session: u64,
+        /// The scripts.
+        scripts: Vec<Script>,
+        /// True if they may take all their time.
+        is_long: bool,
+    },
+    /// Runs a short script that only reads on each database of the next frame ([`crate::put_packed`]).
+    Map {
+        /// The script.
+        script: Script,
+        /// Its limits.
+        limits: Limits,
+    },
+    /// Adds the rows of the next frame to the table `results` ([`Session::load_results`]).
+    Load {
+        /// Number of the session.
+        session: u64,
+        /// Names of the columns.
+        columns: Vec<String>,
+    },
     /// Ends a session.
     Close {
         /// Number of the session.
@@ -96,25 +121,25 @@ pub enum Order {
     },
 }
 
-/// The end of the answer to [`Order::Run`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Done {
-    /// The script's result.
-    pub result: Result<Summary, ScriptError>,
+/// The end of the answer to an order with several scripts.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct BatchEnd {
+    /// Results of the first scripts. The others did not run.
+    pub results: Vec<Queried>,
     /// Size of a page afterwards.
     pub page_bytes: usize,
     /// Number of pages afterwards.
     pub count: u32,
 }
 
-/// The end of the answer to [`Order::Query`], for one script. The rows of all are in the frame before.
+/// The result of one script of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Queried {
     /// Its rows have so many bytes.
     Rows(usize),
     /// It failed.
     Failed(ScriptError),
-    /// It takes long, or has many rows. Run it by [`Order::Run`], where it delays no others.
+    /// It takes long, or has many rows. It changed nothing. Run it where it delays no others.
     Long,
 }
 
@@ -122,56 +147,74 @@ pub enum Queried {
 #[derive(Default)]
 pub struct Sessions {
     open: HashMap<u64, Result<Session, ScriptError>>,
-    /// Milliseconds after which a short script counts as long. `None` for a simulation, which must not depend on the
-    /// speed of the machine.
-    short_millis: Option<u64>,
+    /// False for a simulation, which must not depend on the speed of the machine. Then time makes no script long.
+    is_timed: bool,
 }
 
 impl Sessions {
-    /// Carries out an order, and writes the frames of the answer. `pages` are those of [`Order::Open`].
+    /// Carries out an order, and writes the frames of the answer. `body` is the frame that follows some orders.
     ///
     /// # Errors
     /// Those of `output`, and malformed orders.
     pub fn answer(
         &mut self,
         order: Order,
-        pages: &[u8],
-        output: &mut impl Write,
+        body: Bytes,
+        mut output: &mut dyn Write,
     ) -> io::Result<()> {
+        let output = &mut output;
         match order {
             Order::Open { session, page_bytes, count, limits, .. } => {
-                let pages = take_pages(pages, page_bytes)?;
+                let pages = take_pages(&body, page_bytes)?;
                 let database = Database::new(page_bytes, count, pages, &limits);
                 self.open.insert(session, Session::open(database, limits));
             }
             Order::Close { session } => drop(self.open.remove(&session)),
             Order::Query { session, scripts } => {
-                let mut rows = Vec::new();
-                let limit = self.short_millis.unwrap_or(u64::MAX);
-                let query = |script| query(self.open.get_mut(&session), script, limit, &mut rows);
-                let queried = scripts.into_iter().map(query).collect::<io::Result<Vec<_>>>()?;
-                write_frame(output, Kind::Rows, &rows)?;
-                write_frame(output, Kind::Json, &serde_json::to_vec(&queried)?)?;
+                let mut batch = Batch::new(self.is_timed);
+                batch.read(self.session(session)?, scripts);
+                batch.send(output)?;
+            }
+            Order::Write { session, scripts, is_long } => {
+                let mut batch = Batch::new(self.is_timed && !is_long);
+                batch.write(self.session(session)?, scripts);
+                batch.send(output)?;
+            }
+            Order::Map { script, limits } => {
+                let mut batch = Batch::new(self.is_timed);
+                batch.map(&script, limits, body)?;
+                batch.send(output)?;
             }
             Order::Run { session, script } => {
-                let done = run(self.open.get_mut(&session), &script, output)?;
-                write_frame(output, Kind::Json, &serde_json::to_vec(&done)?)?;
+                let session = self.session(session)?.as_mut().map_err(|error| error.clone());
+                let mut send = |piece: &[u8]| write_frame(output, Kind::Rows, piece);
+                let result = session.and_then(|session| session.run(&script, &mut send));
+                write_frame(output, Kind::Json, &serde_json::to_vec(&result.err())?)?;
+            }
+            Order::Load { session, columns } => {
+                let session = self.session(session)?.as_mut().map_err(|error| error.clone());
+                let result = session.and_then(|session| session.load_results(&columns, &body));
+                write_frame(output, Kind::Json, &serde_json::to_vec(&result.err())?)?;
             }
         }
         output.flush()
     }
+
+    fn session(&mut self, number: u64) -> io::Result<&mut Result<Session, ScriptError>> {
+        Ok(self.open.get_mut(&number).ok_or(io::ErrorKind::NotFound)?)
+    }
 }
 
 /// The connection to the other end, in both directions. Scripts send rows there, and databases ask for pages.
-struct Wire<I: Read, O: Write> {
-    input: BufReader<I>,
-    output: BufWriter<O>,
+struct Wire {
+    input: BufReader<UnixStream>,
+    output: BufWriter<UnixStream>,
 }
 
 /// The wire, as the sessions share it. They use it one after the other.
-struct SharedWire<I: Read, O: Write>(Arc<Mutex<Wire<I, O>>>);
+struct SharedWire(Arc<Mutex<Wire>>);
 
-impl<I: Read, O: Write> Write for SharedWire<I, O> {
+impl Write for SharedWire {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().output.write(bytes)
     }
@@ -182,12 +225,12 @@ impl<I: Read, O: Write> Write for SharedWire<I, O> {
 }
 
 /// Asks the other end for pages.
-struct Asked<I: Read, O: Write> {
-    wire: Arc<Mutex<Wire<I, O>>>,
+struct Asked {
+    wire: Arc<Mutex<Wire>>,
     page_bytes: usize,
 }
 
-impl<I: Read + Send, O: Write + Send> PageSource for Asked<I, O> {
+impl PageSource for Asked {
     fn fetch(&mut self, number: u32) -> io::Result<Pages> {
         let mut wire = self.wire.lock();
         write_frame(&mut wire.output, Kind::Need, &number.to_be_bytes())?;
@@ -204,15 +247,15 @@ impl<I: Read + Send, O: Write + Send> PageSource for Asked<I, O> {
 ///
 /// # Errors
 /// Those of the streams, and malformed frames.
-pub fn serve<I, O>(input: I, output: O) -> io::Result<()>
-where
-    I: Read + Send + 'static,
-    O: Write + Send + 'static,
-{
-    let (input, output) = (BufReader::new(input), BufWriter::new(output));
+pub fn serve(stream: UnixStream) -> io::Result<()> {
+    let (input, output) = (stream.try_clone()?, stream);
+    let (input, output) = (
+        BufReader::with_capacity(BUFFER_BYTES, input),
+        BufWriter::with_capacity(BUFFER_BYTES, output),
+    );
     let wire = Arc::new(Mutex::new(Wire { input, output }));
     let next = || read_frame(&mut wire.lock().input);
-    let mut sessions = Sessions { short_millis: Some(SHORT_MILLIS), ..Sessions::default() };
+    let mut sessions = Sessions { is_timed: true, ..Sessions::default() };
     while let Some((kind, content)) = next()? {
         if kind != Kind::Json {
             return Err(io::ErrorKind::InvalidData.into());
@@ -229,79 +272,15 @@ where
                 output.flush()?;
                 continue;
             }
-            Order::Open { .. } => match next()? {
+            Order::Open { .. } | Order::Map { .. } | Order::Load { .. } => match next()? {
                 Some((Kind::Pages, pages)) => pages,
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             },
             _ => Vec::new(),
         };
-        sessions.answer(order, &pages, &mut SharedWire(wire.clone()))?;
+        sessions.answer(order, pages.into(), &mut SharedWire(wire.clone()))?;
     }
     Ok(())
-}
-
-/// Runs a script, and sends its rows and the pages that it changed.
-fn run(
-    session: Option<&mut Result<Session, ScriptError>>,
-    script: &Script,
-    output: &mut impl Write,
-) -> io::Result<Done> {
-    let session = match session {
-        Some(Ok(session)) => session,
-        Some(Err(error)) => {
-            return Ok(Done { result: Err(error.clone()), page_bytes: 0, count: 0 });
-        }
-        None => return Err(io::ErrorKind::NotFound.into()),
-    };
-    let mut held = 0;
-    let result = session.run(script, &mut |piece| {
-        held += piece.len();
-        if !script.is_read_only && HELD_ROWS_MAX < held {
-            let text = "the result of a script that writes has at most 16 MiB";
-            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
-        }
-        write_frame(output, Kind::Rows, piece)
-    });
-    let mut database = session.database().lock();
-    let changes = database.take_changes();
-    let (page_bytes, count) = (database.page_bytes(), database.count());
-    if !changes.is_empty() {
-        write_frame(output, Kind::Pages, &put_pages(&changes))?;
-    }
-    Ok(Done { result, page_bytes, count })
-}
-
-/// Runs a script that only reads, if it is short. Appends its rows to `rows`.
-fn query(
-    session: Option<&mut Result<Session, ScriptError>>,
-    script: Script,
-    limit_millis: u64,
-    rows: &mut Vec<u8>,
-) -> io::Result<Queried> {
-    let session = match session {
-        Some(Ok(session)) => session,
-        Some(Err(error)) => return Ok(Queried::Failed(error.clone())),
-        None => return Err(io::ErrorKind::NotFound.into()),
-    };
-    let (before, mut is_long) = (rows.len(), false);
-    let time_millis = script.time_millis.min(limit_millis);
-    let script = Script { time_millis, is_read_only: true, ..script };
-    let result = session.run(&script, &mut |piece| {
-        is_long |= SHORT_BYTES < rows.len() - before + piece.len();
-        if is_long {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        rows.extend_from_slice(piece);
-        Ok(())
-    });
-    let queried = match result {
-        Ok(_) => return Ok(Queried::Rows(rows.len() - before)),
-        Err(ScriptError::Time(_)) => Queried::Long,
-        Err(_) if is_long => Queried::Long,
-        Err(error) => Queried::Failed(error),
-    };
-    rows.truncate(before);
-    Ok(queried)
 }
 
 /// Writes pages: each one's number (4 bytes, big-endian), then its content.

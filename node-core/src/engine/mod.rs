@@ -417,6 +417,9 @@ impl Engine {
             .reader_latest(p)
             .await
             .map_err(|source| EngineError::Snapshot { partition: p, source })?;
+        if let (None, Some(reader)) = (self.view(p), &reader) {
+            reader.warm();
+        }
         Ok(Arc::new(match reader {
             Some(reader) => View { meta: reader.meta().clone(), reader: Some(reader) },
             None => View::empty(),

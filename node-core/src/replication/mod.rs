@@ -46,7 +46,7 @@ use std::{
 use change::key_locks::KeyLocks;
 pub use change::{Change, Prepared};
 pub use health::Health;
-pub use list::{List, Lister};
+pub use list::{List, Lister, MajorityListing};
 use read::AskedForSteps;
 pub use read::Read;
 use tako_flatbuf::{NodeState, RpcError};
@@ -304,7 +304,9 @@ impl QuorumClient {
         lacking.map_or(Ok(()), Err)
     }
 
-    fn serves(&self, node: &NodeId) -> bool {
+    /// True if a node serves, as far as this process knows.
+    #[must_use]
+    pub fn serves(&self, node: &NodeId) -> bool {
         if self.replica_client.is_local(node) {
             let state = self.replica_client.local().map(|local| local.state());
             return state == Some(NodeState::Serving);

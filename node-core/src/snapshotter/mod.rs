@@ -32,7 +32,7 @@ use futures::{StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use tako_flatbuf::{Request, Response, StepAnnouncement};
 use tako_snapshot::{Committed, Meta, PartitionWriter, Rest, SnapshotError, Snapshots};
-use tako_types::{ErrorKind, NodeId, PartitionId, StepNumber};
+use tako_types::{ErrorKind, NodeId, PartitionId, StepNumber, limits::CLOCK_DRIFT_MAX};
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
     time::{Instant, MissedTickBehavior, interval},
@@ -357,6 +357,11 @@ impl Snapshotter {
         slot: &Slot,
     ) -> Result<plan::Due, StepError> {
         let current = self.replica_client.config.current();
+        // A clock that is far ahead would purge values that have not expired.
+        let offset = self.replica_client.membership.clock_offset_micros().unwrap_or(0);
+        if CLOCK_DRIFT_MAX / 2 < Duration::from_micros(offset.unsigned_abs()) {
+            return Ok(plan::Due::default());
+        }
         // All nodes that may hold entries must have reported all of them for this very step.
         let grace = current.config.cluster.tombstone_grace;
         if !gathered.complete(&current.placement(p).holders, base.step)

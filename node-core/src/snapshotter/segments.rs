@@ -6,6 +6,8 @@
 //! next step, and so does an index. Otherwise a backup, or the loss of all nodes, could leave a
 //! segment without some of its pages.
 
+use std::collections::HashSet;
+
 use tako_flatbuf::{Record, Request, Response, SEGMENT_INDEX_FLAG, SegmentHead, SegmentIndex};
 use tako_types::{
     KeyMap, Kind, NAMESPACE_PARTS, NAMESPACE_SEGMENTS, PartitionId, StoredKey,
@@ -59,6 +61,20 @@ impl Snapshotter {
                     }
                 }
             }
+        }
+        // The snapshot keeps the older head of a segment that waits. So it must keep that head's parts too.
+        let heads =
+            torn.iter().map(StoredKey::key).filter(|key| key.namespace() == NAMESPACE_SEGMENTS);
+        let waiting: HashSet<Vec<u8>> = heads.map(|key| key.bytes().to_vec()).collect();
+        if !waiting.is_empty() {
+            records.retain(|key, record| {
+                let key = key.key();
+                let deletes_part =
+                    record.kind() == Kind::Tombstone && key.namespace() == NAMESPACE_PARTS;
+                !deletes_part
+                    || StoredKey::split_part(key.bytes())
+                        .is_none_or(|(id, _)| !waiting.contains(id))
+            });
         }
         for key in torn {
             tracing::debug!(partition = p.0, ?key, "a segment waits for the next step");

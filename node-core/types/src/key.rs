@@ -140,6 +140,21 @@ impl StoredKey {
         Self::copied(NAMESPACE_PARTS, &key)
     }
 
+    /// For the head of a segment: the first number from `from` on whose part is in the head's partition, for
+    /// any number of partitions.
+    #[must_use]
+    pub fn part_beside(&self, from: u64) -> u64 {
+        let shift = u16::BITS - crate::limits::PARTITIONS_MAX.ilog2();
+        let wanted = top_of_hash(&self.0) >> shift;
+        let mut part = Self::of_part(&self.0[STORED_PREFIX_BYTES..], from).0.to_vec();
+        let (at, mut number) = (part.len() - size_of::<u64>(), from);
+        while top_of_hash(&part) >> shift != wanted {
+            number = number.wrapping_add(1);
+            part[at..].copy_from_slice(&number.to_be_bytes());
+        }
+        number
+    }
+
     /// Splits the bytes of such a key into the id of the segment and the number of the part.
     #[must_use]
     pub fn split_part(key: &[u8]) -> Option<(&[u8], u64)> {

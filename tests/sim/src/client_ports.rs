@@ -55,6 +55,7 @@ impl ClientPorts {
         dead: &CancellationToken,
     ) -> io::Result<Self> {
         let listener = network.listen(&address(process)).await?;
+        let segments = segments.or_else(|| Some(Segments::of_proxy(Launch::Here)));
         let gateway =
             Gateway::new(serving.clone(), GatewayOptions { segments, ..GatewayOptions::default() });
         let client_ports = Self { closing: CancellationToken::new(), served: TaskTracker::new() };

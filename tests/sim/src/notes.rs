@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use tako_checkers::{History, Listing, Operation};
+use tako_checkers::{History, Listing, Operation, Transaction};
 
 use crate::{
     chance::Chance,
@@ -18,6 +18,7 @@ struct NotesInner {
     asked: BTreeMap<String, u64>,
     wrong: Vec<String>,
     listings: Vec<Listing>,
+    transactions: BTreeMap<String, Vec<Transaction>>,
 }
 
 /// Records of all clients.
@@ -63,6 +64,17 @@ impl Notes {
     #[must_use]
     pub fn listings(&self) -> Vec<Listing> {
         self.0.lock().listings.clone()
+    }
+
+    /// The transactions of each segment.
+    #[must_use]
+    pub fn transactions(&self) -> BTreeMap<String, Vec<Transaction>> {
+        self.0.lock().transactions.clone()
+    }
+
+    pub(crate) fn transacted(&self, segment: &str, transaction: Transaction) {
+        tracing::debug!(segment, "{transaction:?}");
+        self.0.lock().transactions.entry(segment.to_owned()).or_default().push(transaction);
     }
 
     pub(crate) fn listed(&self, listing: Listing) {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use tako_checkers::{Dump, Options, check_all, listings_are_whole};
+use tako_checkers::{Dump, Options, check_all, listings_are_whole, transactions_are_linearizable};
 use tako_types::config::Config;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing_subscriber::fmt::{format::Writer, time::FormatTime};
@@ -258,6 +258,9 @@ async fn go(
     world.rebuild(SETTLE_MAX).await?;
     let rebuilt = dump::dumps(world, &all).await?;
     siblings::held(world, notes).await?;
+    for client in &mut bank {
+        client.check().await;
+    }
     for dumps in [&dumps, &rebuilt] {
         dump::note_edited(dumps, &all, notes);
     }
@@ -279,6 +282,14 @@ async fn go(
     outcome.considered.insert("listings_are_whole".to_owned(), listed.considered);
     let found = listed.violations.iter().map(|it| format!("listings_are_whole: {it}"));
     outcome.wrong.extend(found);
+    for (segment, all) in notes.transactions() {
+        let verdict = transactions_are_linearizable(&segment, &all);
+        *outcome.considered.entry("transactions_are_linearizable".to_owned()).or_default() +=
+            verdict.considered;
+        outcome.wrong.extend(
+            verdict.violations.iter().map(|it| format!("transactions_are_linearizable: {it}")),
+        );
+    }
     if scenario.backups {
         world.end_all();
         let clock_slack_micros = options.clock_slack_micros;

@@ -1,17 +1,14 @@
-//! Clients of `/sql/`. They move money between accounts, and know at the end which moves must be there.
+//! Clients of `/sql/`. They move money between the accounts of segments that they share.
 //!
-//! Each move is one transaction: two accounts change, and a row of the table `moves` gets its id. So
-//! - every read of all accounts has the same sum;
-//! - a move that was answered is there once, and one that was refused is not there;
-//! - a client sees its own answered moves.
-//!
-//! Every client has a segment of its own, because it must know all moves.
+//! Each move is one transaction: two accounts change, and the table `moves` gets its number. So every read has
+//! the same sum, and a checker can judge the order of the moves. Reads ask one segment, or all at once.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, Request, header};
+use tako_checkers::{Effect, Transaction};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -23,6 +20,8 @@ use crate::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(12);
+const SEGMENTS: [&str; 2] = ["bank-1", "bank-2"];
+const READ: &str = "SELECT (SELECT sum(money) FROM accounts), (SELECT group_concat(id, ' ' ORDER BY place) FROM moves)";
 const ACCOUNTS: usize = 8;
 const MONEY: usize = 100 * ACCOUNTS;
 /// Requests after the run until an answer must have come.
@@ -32,13 +31,12 @@ const TRIES_AT_END: usize = 50;
 pub struct SqlClient {
     world: World,
     notes: Notes,
-    segment: String,
     chance: Chance,
     http: HttpClient,
-    has_accounts: bool,
-    last: usize,
-    answered: BTreeSet<usize>,
-    refused: BTreeSet<usize>,
+    /// Segments that this client knows to exist.
+    made: BTreeSet<&'static str>,
+    /// Number of its last move.
+    last: u64,
 }
 
 impl SqlClient {
@@ -49,13 +47,10 @@ impl SqlClient {
         Self {
             world: world.clone(),
             notes: notes.clone(),
-            segment: format!("bank-{n}"),
             chance,
             http,
-            has_accounts: false,
-            last: 0,
-            answered: BTreeSet::new(),
-            refused: BTreeSet::new(),
+            made: BTreeSet::new(),
+            last: 10_000 * n as u64,
         }
     }
 
@@ -63,117 +58,152 @@ impl SqlClient {
     pub async fn run(mut self, think: Duration, until: Instant) -> Self {
         while Instant::now() < until {
             sleep(self.chance.time(Duration::ZERO, 2 * think)).await;
-            if !self.has_accounts {
-                self.make_accounts().await;
+            let segment = *self.chance.pick(&SEGMENTS);
+            if !self.made.contains(segment) {
+                self.make_accounts(segment).await;
             } else if self.chance.yes(0.3) {
-                self.read().await;
+                let one = self.chance.yes(0.9).then_some(segment);
+                self.read(one).await;
             } else {
-                self.move_money().await;
+                self.move_money(segment).await;
             }
         }
         self
     }
 
-    async fn make_accounts(&mut self) {
+    async fn make_accounts(&mut self, segment: &'static str) {
         let accounts: Vec<String> = (0..ACCOUNTS).map(|n| format!("({n}, 100)")).collect();
         let script = format!(
             "CREATE TABLE accounts (id INTEGER PRIMARY KEY, money); \
-             CREATE TABLE moves (id INTEGER PRIMARY KEY, note); INSERT INTO accounts VALUES {}",
+             CREATE TABLE moves (place INTEGER PRIMARY KEY, id, note); INSERT INTO accounts VALUES {}",
             accounts.join(",")
         );
-        // The key makes it safe to repeat the script after an unknown outcome.
-        let answer = self.ask(&script, Some("accounts")).await;
-        self.has_accounts = answer.is_ok_and(|answer| answer.status == 200);
+        // The key makes it safe to repeat the script, also for another client.
+        if self
+            .ask(Some(segment), &script, Some("accounts"))
+            .await
+            .is_ok_and(|answer| answer.status == 200)
+        {
+            self.made.insert(segment);
+        }
     }
 
-    async fn move_money(&mut self) {
+    async fn move_money(&mut self, segment: &str) {
         self.last += 1;
         let id = self.last;
         let (from, to) = (self.chance.below(ACCOUNTS), self.chance.below(ACCOUNTS));
         let script = format!(
             "UPDATE accounts SET money = money - 1 WHERE id = {from}; \
              UPDATE accounts SET money = money + 1 WHERE id = {to}; \
-             INSERT INTO moves VALUES ({id}, '{}')",
+             INSERT INTO moves (id, note) VALUES ({id}, '{}') RETURNING place",
             "note ".repeat(self.chance.below(200))
         );
         let key = self.chance.yes(0.3).then(|| format!("move {id}"));
-        let outcome = match self.ask(&script, key.as_deref()).await {
-            Ok(answer) if answer.status == 200 => {
-                self.answered.insert(id);
-                "answered"
-            }
-            Ok(answer) if answer.status == 503 => {
-                let is_open = String::from_utf8_lossy(&answer.body).contains("outcome unknown");
-                if !is_open {
-                    self.refused.insert(id);
-                }
-                if is_open { "of unknown outcome" } else { "refused" }
-            }
-            Ok(answer) => {
-                let text = String::from_utf8_lossy(&answer.body).into_owned();
-                return self.wrong(format!("a move was answered {}: {text}", answer.status));
-            }
-            Err(NoAnswer::NotSent) => {
-                self.refused.insert(id);
-                "not sent"
-            }
-            Err(NoAnswer::Lost) => "lost",
-        };
-        self.notes.count(&format!("transaction {outcome}"));
+        let invoked_at = self.world.micros();
+        let mut effect = self.send_move(segment, &script, key.as_deref()).await;
+        if effect == Effect::Unknown(id)
+            && key.is_some()
+            && let again @ Effect::Appended(..) =
+                self.send_move(segment, &script, key.as_deref()).await
+        {
+            effect = again;
+        }
+        self.notes.transacted(
+            segment,
+            Transaction { invoked_at, returned_at: self.world.micros(), effect },
+        );
     }
 
-    /// Reads the sum and all moves. Returns `false` if no process answered.
-    async fn read(&mut self) -> bool {
-        let before = self.answered.clone();
-        let script =
-            "SELECT (SELECT sum(money) FROM accounts), (SELECT group_concat(id, ' ') FROM moves)";
-        let Ok(answer) = self.ask(script, None).await else { return false };
+    async fn send_move(&mut self, segment: &str, script: &str, key: Option<&str>) -> Effect {
+        let id = self.last;
+        let (outcome, effect) = match self.ask(Some(segment), script, key).await {
+            Ok(answer) => {
+                let text = String::from_utf8_lossy(&answer.body);
+                match text.lines().nth(1).and_then(|place| place.parse().ok()) {
+                    Some(place) if answer.status == 200 => {
+                        ("answered", Effect::Appended(id, place))
+                    }
+                    _ if answer.status != 503 => {
+                        self.notes.wrong(format!(
+                            "{segment}: a move was answered {}: {text}",
+                            answer.status
+                        ));
+                        ("wrong", Effect::Unknown(id))
+                    }
+                    _ if text.contains("outcome unknown") => {
+                        ("of unknown outcome", Effect::Unknown(id))
+                    }
+                    _ => ("refused", Effect::Refused(id)),
+                }
+            }
+            Err(NoAnswer::NotSent) => ("not sent", Effect::Refused(id)),
+            Err(NoAnswer::Lost) => ("lost", Effect::Unknown(id)),
+        };
+        self.notes.count(&format!("transaction {outcome}"));
+        effect
+    }
+
+    /// Reads the sum and the moves of one segment, or of all. Returns `false` if no process answered.
+    async fn read(&mut self, one: Option<&str>) -> bool {
+        let invoked_at = self.world.micros();
+        let Ok(answer) = self.ask(one, READ, None).await else { return false };
         if answer.status == 503 {
             return false;
         }
-        let text = String::from_utf8_lossy(&answer.body).into_owned();
-        if answer.status != 200 {
-            self.wrong(format!("a read was answered {}: {text}", answer.status));
+        let text = String::from_utf8_lossy(&answer.body);
+        let rows = text
+            .lines()
+            .skip(1)
+            .filter_map(|row| one.map(|one| (one, row)).or_else(|| row.split_once(',')));
+        let rows: Vec<_> = rows.collect();
+        let is_once = |id: &&str| rows.iter().filter(|row| row.0 == *id).count() == 1;
+        if answer.status != 200
+            || !one.map_or_else(|| self.made.iter().all(is_once), |id| is_once(&id))
+        {
+            self.notes.wrong(format!("a read of {one:?} was answered {}: {text}", answer.status));
             return true;
         }
-        let row = text.lines().nth(1).unwrap_or_default();
-        let (sum, moves) = row.split_once(',').unwrap_or_default();
-        if sum != MONEY.to_string() {
-            self.wrong(format!("the accounts have {sum}, not {MONEY}"));
+        for (segment, row) in rows {
+            let (sum, moves) = row.split_once(',').unwrap_or_default();
+            if sum != MONEY.to_string() {
+                self.notes.wrong(format!("{segment}: the accounts have {sum}, not {MONEY}"));
+            }
+            let effect =
+                Effect::Read(moves.split_whitespace().filter_map(|id| id.parse().ok()).collect());
+            self.notes.transacted(
+                segment,
+                Transaction { invoked_at, returned_at: self.world.micros(), effect },
+            );
         }
-        let moves: Vec<usize> = moves.split_whitespace().filter_map(|id| id.parse().ok()).collect();
-        let moves: BTreeSet<usize> = moves.into_iter().collect();
-        if let Some(id) = before.difference(&moves).next() {
-            self.wrong(format!("move {id} was answered and is not there"));
-        }
-        if let Some(id) = self.refused.intersection(&moves).next() {
-            self.wrong(format!("move {id} was refused and is there"));
-        }
-        self.notes.count("transactions read");
+        self.notes.count(if one.is_some() {
+            "transactions read"
+        } else {
+            "transactions of all segments read"
+        });
         true
     }
 
     /// Reads once more after the last fault. Then some process must answer.
     pub async fn check(&mut self) {
-        if !self.has_accounts {
-            return;
-        }
         for _ in 0..TRIES_AT_END {
-            if self.read().await {
+            if self.read(None).await {
                 return;
             }
             sleep(Duration::from_millis(200)).await;
         }
-        self.wrong("no process reads it after the last fault".to_owned());
+        self.notes.wrong("no process reads the segments after the last fault".to_owned());
     }
 
-    fn wrong(&self, text: String) {
-        self.notes.wrong(format!("segment {}: {text}", self.segment));
-    }
-
-    async fn ask(&mut self, script: &str, key: Option<&str>) -> Result<Answer, NoAnswer> {
+    /// Sends a script to one segment, or to all.
+    async fn ask(
+        &mut self,
+        one: Option<&str>,
+        script: &str,
+        key: Option<&str>,
+    ) -> Result<Answer, NoAnswer> {
         let process = self.chance.pick(&self.world.processes()).clone();
-        let path = format!("/sql/{}?format=csv", self.segment);
+        let path =
+            one.map_or("/sql/?format=csv&prefix=bank".into(), |id| format!("/sql/{id}?format=csv"));
         let mut request = Request::builder().method(Method::POST).uri(path);
         request = request.header(header::HOST, process.as_str());
         if let Some(key) = key {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use axum::{
     body::Body,
     extract::State,
-    http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header},
+    http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header, request::Parts},
     middleware::Next,
     response::{IntoResponse, Response},
 };
@@ -61,6 +61,14 @@ pub(super) fn refuse_other_sites(gateway: &Gateway, headers: &HeaderMap) -> Resu
         "a web page of another site may not write here, because this process requires no token; \
          start it with --tokens (docs/security.md)",
     ))
+}
+
+/// Checks that the request's token, if it needs one, has `scope` for all keys with this prefix.
+pub(super) fn allowed(head: &Parts, scope: Scope, prefix: &str) -> Result<(), Problem> {
+    let Some(grant) = head.extensions.get::<Grant>() else { return Ok(()) };
+    let refused =
+        |why: Refusal| Problem::new(StatusCode::FORBIDDEN, "not allowed").detail(why.to_string());
+    grant.may_touch(scope, prefix.as_bytes()).map_err(refused)
 }
 
 /// Reason why a request is refused.
@@ -116,6 +124,14 @@ fn check(
                 // The meaning of `+` may become known before the route reads the key, so both must
                 // be allowed.
                 Err(_) => may_read_as(Plus::Sign).and_then(|()| may_read_as(Plus::Space)),
+            }
+        }
+        // All segments share the schemas. So only a token for all keys changes them.
+        (_, None) if path.starts_with("/schemas/") => {
+            if reads {
+                grant.may(scope)
+            } else {
+                grant.may_touch(scope, b"")
             }
         }
         // An unknown path is answered 404, which any valid token may see.

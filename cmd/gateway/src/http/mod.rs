@@ -14,6 +14,7 @@ mod metrics;
 mod page;
 mod problem;
 mod segments;
+mod sql;
 mod store;
 mod traced;
 mod values;
@@ -30,7 +31,7 @@ use axum::{
 
 pub(crate) use self::{
     access::may, batch::BATCH_BYTES_MAX, body::receive, key::decoded, problem::Problem,
-    segments::rows_body, traced::Traced,
+    sql::rows_body, traced::Traced,
 };
 pub use self::{events::event_routes, metrics::metrics};
 use crate::Gateway;
@@ -48,10 +49,12 @@ pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
         .route("/batch", any(batch::on_batch))
         .route("/store/", any(store::on_store))
         .route("/store/{*key}", any(store::on_store))
-        .route("/sql/", any(segments::on_sql))
-        .route("/sql/{*id}", any(segments::on_sql))
+        .route("/sql/", any(sql::on_sql))
+        .route("/sql/{*id}", any(sql::on_sql))
         .route("/segments/", any(segments::on_segments))
         .route("/segments/{*id}", any(segments::on_segments))
+        .route("/schemas/", any(segments::on_schemas))
+        .route("/schemas/{*id}", any(segments::on_schemas))
         .route("/stat/", any(values::on_stat))
         .route("/stat/{*key}", any(values::on_stat))
         .route("/healthz", get(cluster::on_healthz).fallback(on_other_method))
@@ -76,7 +79,7 @@ async fn on_nothing(method: Method, uri: Uri) -> Response {
     Problem::new(StatusCode::NOT_FOUND, "not found")
         .detail(format!(
             "{method} {path} is unknown; the paths are /, /values/<key>, /values/?prefix=, /stat/<key>, \
-             /store/<key>, /sql/<id>, /segments/<id>, /batch, /cluster, /events, /log-level, /metrics, /healthz and /readyz"
+             /store/<key>, /sql/<id>, /segments/<id>, /schemas/<id>, /batch, /cluster, /events, /log-level, /metrics, /healthz and /readyz"
         ))
         .into_response()
 }

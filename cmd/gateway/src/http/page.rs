@@ -31,7 +31,7 @@ const PAGE: Asset = Asset {
 };
 
 /// Files that the page loads, by their names below `/page/`.
-const PARTS: [Asset; 9] = [
+const PARTS: [Asset; 10] = [
     Asset {
         name: "status.css",
         content_type: "text/css; charset=utf-8",
@@ -41,6 +41,7 @@ const PARTS: [Asset; 9] = [
     script("cluster.js", include_str!("page/cluster.js")),
     script("process.js", include_str!("page/process.js")),
     script("events.js", include_str!("page/events.js")),
+    script("segments.js", include_str!("page/segments.js")),
     script("dom.js", include_str!("page/dom.js")),
     script("metrics.js", include_str!("page/metrics.js")),
     script("chart.js", include_str!("page/chart.js")),

@@ -255,7 +255,7 @@ fn ttl_of(headers: &HeaderMap, query: &ValueQuery) -> Result<Option<Duration>, P
 }
 
 /// Parses seconds, or a duration such as `90s`, `1h`, `1d 0:00:00`. The minimum is a millisecond.
-fn parse_ttl(text: &str) -> Option<Duration> {
+pub(super) fn parse_ttl(text: &str) -> Option<Duration> {
     let ttl = match text.parse::<u64>() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => parse_duration(text).ok()?,

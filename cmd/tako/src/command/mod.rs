@@ -14,6 +14,7 @@ pub(crate) mod proxy;
 mod reference;
 #[cfg(test)]
 mod scenes;
+pub(crate) mod sql;
 pub(crate) mod tls;
 pub(crate) mod token;
 

@@ -77,6 +77,9 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     let mut client_listeners = ClientListeners::open(&args.host, ports, &security).await?;
     client_listeners.memcached_prefix = args.memcached_prefix.into();
     client_listeners.failed_writes = failed_writes;
+    let sql = crate::sql_worker::options()
+        .map_err(|error| Failure::unavailable(format!("cannot find this program: {error}")))?;
+    client_listeners.segments = Some(tako_segments::Segments::of_proxy(sql.launch));
     client_listeners.open_trough(&args.host, args.trough, &security).await?;
     let options = ProxyOptions {
         id: NodeId::new(&args.id),

@@ -21,6 +21,7 @@ mod s3_server;
 mod scrub;
 mod secure;
 mod serve;
+mod shell;
 mod shrink;
 mod sql;
 mod support;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::support::{Cluster, free_port, must_get, must_put, tako};
 
-const SKIPPED: &str = "SKIPPED: clients of the memcached port; tests/clients/install fetches them";
+const SKIPPED: &str = "SKIPPED: clients in other languages; tests/clients/install fetches them";
 /// The tests of memccapable, without those that need a flush.
 const CAPABLE: [&str; 50] = [
     "ascii version",
@@ -68,7 +68,7 @@ const CAPABLE: [&str; 50] = [
     "binary stat",
 ];
 
-fn must_run(what: &str, command: &mut Command) {
+pub(crate) fn must_run(what: &str, command: &mut Command) {
     let output = command.output().unwrap_or_else(|error| panic!("{what}: {error}"));
     let (out, err) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -86,7 +86,7 @@ fn cluster(more: &[&str]) -> (Cluster, u16) {
 }
 
 /// Returns the folder with the memcached client libraries, if `tests/clients/install` has made it.
-fn clients() -> Option<PathBuf> {
+pub(crate) fn clients() -> Option<PathBuf> {
     let tools = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/clients");
     if tools.join("rust").exists() {
         return Some(tools);

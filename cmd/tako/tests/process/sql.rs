@@ -1,11 +1,13 @@
 //! Transactions on segments last and stay whole while processes are killed, and in backups.
 
 use std::{
+    io::Write as _,
+    net::TcpStream,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
 };
 
-use crate::support::{Cluster, http, http_with, must_be_ready, tako, wait_for};
+use crate::support::{Cluster, http, http_with, json, must_be_ready, tako, wait_for};
 
 const SEGMENTS: usize = 3;
 const ACCOUNTS: usize = 20;
@@ -196,4 +198,59 @@ fn a_database_that_no_process_holds_whole_is_read_and_written() {
     must_run(proxy, "copy", "", "DELETE FROM t WHERE 100 < id");
     assert_eq!(rows(proxy, "copy", "PRAGMA integrity_check"), "ok");
     assert_eq!(rows(proxy, "copy", "SELECT count(*) FROM t"), "101");
+}
+
+#[test]
+fn endless_scripts_delay_no_other_segment_and_end_when_their_clients_leave() {
+    let cluster = Cluster::started(1);
+    let proxy = cluster.proxy;
+    let endless =
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
+    // Without retries. The client gives up long before an endless script reaches its limit.
+    let status = |path: &str, script: &str| {
+        http("POST", proxy, path, script.as_bytes()).expect("an answer").0
+    };
+    assert_eq!(status("/sql/busy", "CREATE TABLE t (x)"), 200);
+    let script = format!("INSERT INTO t {endless}");
+    let mut writer = TcpStream::connect(("127.0.0.1", proxy)).expect("connected");
+    let request = format!(
+        "POST /sql/busy HTTP/1.1\r\nhost: t\r\ncontent-length: {}\r\n\r\n{script}",
+        script.len()
+    );
+    writer.write_all(request.as_bytes()).expect("sent");
+    assert_eq!(status("/sql/?match=busy&timeout=500ms", endless), 504);
+    for n in 0..40 {
+        assert_eq!(status(&format!("/sql/other-{n}"), "CREATE TABLE t (x)"), 200);
+    }
+    drop(writer);
+    assert_eq!(status("/sql/busy", "INSERT INTO t VALUES (1)"), 200);
+    // A long script runs in another process than the short ones before and after it.
+    let long = script.replace("FROM n)", "FROM n WHERE i < 2000000)");
+    assert_eq!(status("/sql/busy", &long), 200);
+    assert_eq!(status("/sql/busy", "INSERT INTO t SELECT sum(x) FROM t"), 200);
+    assert_eq!(rows(proxy, "busy", "SELECT group_concat(x, ' ') FROM t"), "1 2000000 2000001");
+}
+
+#[test]
+fn segments_are_whole_after_all_disks_are_lost_under_load() {
+    let mut cluster = Cluster::started(3);
+    let proxy = cluster.proxy;
+    make_accounts(proxy, "bank");
+    let script = "UPDATE accounts SET money = money + 1 - 2 * ((id + (SELECT count(*) FROM moves)) % 2); \
+        INSERT INTO moves VALUES (hex(randomblob(9)), randomblob(9000))";
+    let write = || http("POST", proxy, "/sql/bank", script.as_bytes());
+    let steps = || {
+        let held = json(cluster.nodes[0].0, "/cluster")?["nodes"][0]["held"].as_array()?.clone();
+        held.iter().filter_map(|partition| partition["step"].as_u64()).max()
+    };
+    let before = wait_for("the steps", steps);
+    thread::scope(|scope| {
+        scope.spawn(|| (0..100_000).any(|_| write().is_err()));
+        wait_for("three more steps", || steps().filter(|now| before + 3 <= *now));
+        ["n1", "n2", "n3", "p1"].into_iter().for_each(|process| cluster.kill(process));
+    });
+    cluster.stop();
+    std::fs::remove_dir_all(cluster.var().join("data")).expect("the disks are lost");
+    cluster.start();
+    assert!(0 < check(proxy, "bank"));
 }

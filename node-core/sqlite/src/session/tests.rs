@@ -194,3 +194,56 @@ fn a_file_opens_as_it_was_and_a_damaged_one_is_told() {
     let mut damaged = open(&file).expect("its first page is sound");
     assert!(matches!(error(&mut damaged, "SELECT x FROM t"), ScriptError::Damaged(_)));
 }
+
+#[test]
+fn a_kept_statement_follows_changes_of_the_schema_and_their_rollback() {
+    let mut session = empty();
+    ok(&mut session, "CREATE TABLE t (a); INSERT INTO t VALUES (1)");
+    let mut csv = |sql: &str| {
+        let params = serde_json::json!({});
+        run(&mut session, &Script { params, format: Format::Csv, ..script(sql) })
+    };
+    let all = "SELECT * FROM t";
+    for (change, expected) in [
+        (all.to_owned(), "a\r\n1\r\n"),
+        (format!("ALTER TABLE t ADD b; {all}; {all}; SELECT wrong"), "a\r\n1\r\n"),
+        ("ALTER TABLE t ADD c DEFAULT 3".to_owned(), "a,c\r\n1,3\r\n"),
+    ] {
+        assert_eq!(csv(&change).is_err(), change.ends_with("wrong"));
+        for _ in 0..3 {
+            assert_eq!(csv(all).as_deref(), Ok(expected), "after {change}");
+            assert!(csv("DELETE FROM t; COMMIT; SELECT 1").is_err(), "it is judged each time");
+        }
+    }
+}
+
+#[test]
+fn expired_requests_are_found_without_reading_the_others() {
+    let mut session = empty();
+    for (key, now_seconds) in [("old", 1), ("new", 2 * REMEMBERED_SECONDS)] {
+        let script = Script { key: Some(key.into()), now_seconds, ..script("SELECT 1") };
+        run(&mut session, &script).expect("ran");
+    }
+    assert!(ok(&mut session, "SELECT group_concat(key) FROM tako_requests").contains("[\"new\"]"));
+    let plan = ok(&mut session, &format!("EXPLAIN QUERY PLAN {}", FORGET.replace("?1", "5")));
+    assert!(plan.contains("SEARCH") && !plan.contains("SCAN"), "{plan}");
+}
+
+#[test]
+fn the_end_of_a_case_does_not_end_a_trigger() {
+    let trigger =
+        "CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET x = CASE x WHEN 1 THEN 2 END; END";
+    let sql = format!("CREATE TABLE t (x); {trigger}; INSERT INTO t VALUES (1); SELECT x FROM t");
+    assert!(ok(&mut empty(), &sql).contains("[2]"));
+}
+
+#[test]
+fn a_script_that_must_only_read_cannot_write_through_a_pragma() {
+    let mut session = empty();
+    ok(&mut session, "CREATE TABLE t (x); CREATE INDEX i ON t (x); INSERT INTO t VALUES (1), (2)");
+    session.database.lock().take_changes();
+    let optimize = Script { is_read_only: true, ..script("PRAGMA optimize") };
+    assert_eq!(run(&mut session, &optimize), Err(ScriptError::Writes));
+    assert!(!session.database.lock().has_changes());
+    assert!(!ok(&mut session, "SELECT name FROM sqlite_schema").contains("sqlite_stat"));
+}

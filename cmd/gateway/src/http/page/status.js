@@ -5,12 +5,14 @@
 //   status ─► cluster ─► ring         data of /cluster
 //          ─► process ─► chart        data of /metrics, computed by metrics.js
 //          ─► events                  data of /events
+//          ─► segments                data of /segments/ and /sql/
 //   all    ─► dom                     elements and texts
 
 import { showCluster } from './cluster.js';
 import { DASH, byId, clock, el, facts, quoted, seconds, setNodes, setText } from './dom.js';
 import { newEvents, showEvents } from './events.js';
 import { showProcess, take, uptime } from './process.js';
+import { showSegments } from './segments.js';
 
 const EVERY = 2_000;
 /** Interval with at least `PARTITIONS_LARGE` partitions, because the answers are long. */
@@ -42,13 +44,14 @@ class Denied extends Error {}
 /** No usable answer; the message holds the cause, if known. */
 class Away extends Error {}
 
+/** Options of `fetch` that send the token. Credentials that the browser remembers must not replace it. */
+function credentials() {
+  if (state.token === null) return {};
+  return { credentials: 'omit', headers: { authorization: `Bearer ${state.token}` } };
+}
+
 async function ask(path) {
-  const options = { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT) };
-  if (state.token !== null) {
-    // Credentials that the browser remembers must not replace the token.
-    options.credentials = 'omit';
-    options.headers = { authorization: `Bearer ${state.token}` };
-  }
+  const options = { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT), ...credentials() };
   let answer;
   let text;
   try {
@@ -57,7 +60,7 @@ async function ask(path) {
   } catch {
     throw new Away('');
   }
-  if (answer.status === 401 || answer.status === 403) throw new Denied(path);
+  if (answer.status === 401 || answer.status === 403) throw new Denied(answer.status);
   if (!answer.ok) throw new Away(`${path} returned status ${answer.status}`);
   return text;
 }
@@ -86,7 +89,7 @@ async function poll() {
     show(cluster, metrics, events);
   } catch (error) {
     if (error instanceof Denied) {
-      denied();
+      denied(error.message === '403');
       return;
     }
     state.failures += 1;
@@ -134,6 +137,7 @@ function show(cluster, metrics, events) {
   showCluster(cluster);
   showProcess(cluster);
   showEvents(events);
+  showSegments(credentials());
 }
 
 /** Shows a notice above the data. The level `null` removes it. */
@@ -156,9 +160,13 @@ function unreachable(why) {
   document.title = `not reachable: ${name} · Tako`;
 }
 
-function denied() {
+/** Asks for a token. A valid one without the scope `monitor` may still read segments. */
+function denied(isValid) {
   const form = byId('token-form');
-  setText(byId('token-refused'), state.token === null ? '' : 'Token refused. Enter another one.');
+  const why = isValid ? 'The token lacks the scope monitor.' : 'Token refused. Enter another one.';
+  setText(byId('token-refused'), state.token === null ? '' : why);
+  document.body.classList.toggle('reader', isValid);
+  if (isValid) showSegments(credentials());
   notice(null);
   if (form.hidden) {
     form.hidden = false;

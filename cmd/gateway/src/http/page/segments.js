@@ -1,0 +1,125 @@
+// The segments of the cluster, and a box for queries that only read. The overview asks every
+// partition, so it is fetched once and on request, not with each poll.
+
+import { byId, bytes, el, fill, setText } from './dom.js';
+
+const ROWS_MAX = 200;
+const TEXT_MAX = 300;
+
+/** Options of `fetch` with the token in use. */
+let credentials = null;
+let running = null;
+
+/** Fetches the overview when the page opens, and with each new token. */
+export function showSegments(options) {
+  if (JSON.stringify(options) === JSON.stringify(credentials)) return;
+  credentials = options;
+  overview();
+}
+
+async function ask(path, options) {
+  const answer = await fetch(path, { cache: 'no-store', ...credentials, ...options });
+  if (!answer.ok) throw new Error((await answer.json()).detail);
+  return answer;
+}
+
+async function overview() {
+  let found = null;
+  try {
+    const prefix = encodeURIComponent(byId('segments-prefix').value);
+    found = await (await ask(`/segments/?overview&prefix=${prefix}`)).json();
+    const count = `${found.complete ? '' : 'at least '}${found.count}`;
+    const part = found.measured < found.count ? ` in the first ${found.measured}` : '';
+    setText(byId('segments-count'), `${count}, ${bytes(found.bytes)}${part}`);
+  } catch (error) {
+    setText(byId('segments-count'), `not shown: ${error.message}`);
+  }
+  byId('segments').hidden = !found?.count;
+  ranking('busiest', found?.busiest ?? [], String);
+  ranking('largest', found?.largest ?? [], bytes);
+}
+
+function ranking(name, rows, text) {
+  const row = ([id, number]) =>
+    el('tr', {}, el('th', { scope: 'row' }, id), el('td', { class: 'number' }, text(number)));
+  fill(byId(name).tBodies[0], rows.map(row));
+}
+
+/** The lines of an answer as they come. Numbers keep their digits, also beyond 2^53. */
+async function* lines(answer) {
+  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+  const exact = (_, value, context) => (typeof value === 'number' && context?.source) || value;
+  let held = '';
+  for (let piece; !(piece = await reader.read()).done; ) {
+    const all = (held + piece.value).split('\n');
+    held = all.pop();
+    for (const line of all) yield JSON.parse(line, exact);
+  }
+}
+
+function cell(value) {
+  if (value === null) return el('td', { class: 'quiet' }, 'null');
+  const text = String(value.base64 ?? value);
+  return el('td', {}, TEXT_MAX < text.length ? `${text.slice(0, TEXT_MAX)}…` : text);
+}
+
+/** Shows the rows of the query. Returns a summary. */
+async function query(signal) {
+  const [which, table] = [byId('query-segment').value.trim(), byId('rows')];
+  const isMany = byId('query-many').checked;
+  const body = JSON.stringify({
+    sql: byId('query-sql').value,
+    reduce: byId('query-reduce').value.trim() || null,
+    segments: isMany ? null : [which],
+  });
+  table.replaceChildren();
+  const path = `/sql/?format=stream${isMany ? `&match=${encodeURIComponent(which)}` : ''}`;
+  let [first, header, rows] = [[], null, 0];
+  for await (const line of lines(await ask(path, { method: 'POST', body, signal }))) {
+    if (Array.isArray(line)) {
+      if (ROWS_MAX < ++rows) return `The first ${ROWS_MAX} rows.`;
+      table.lastChild.append(el('tr', {}, ...[...first, ...line].map(cell)));
+    } else if (line.columns) {
+      first = isMany && line.segment ? [line.segment] : [];
+      const names = [...first.map(() => 'segment'), ...line.columns];
+      const next = el('tr', {}, ...names.map((name) => el('th', { scope: 'col' }, name)));
+      if (!next.isEqualNode(header)) table.append(el('thead', {}, next), el('tbody'));
+      header = next;
+    } else if (line.error) {
+      throw new Error(line.error);
+    } else if (line.failed) {
+      const failed = line.failed.slice(0, 5).map((it) => `${it.segment ?? ''}: ${it.error}`);
+      if (failed.length) throw new Error(`${line.failures} failed. ${failed.join('; ')}`);
+      return `Rows: ${rows}. Segments: ${line.segments}.`;
+    } else {
+      say('quiet', `${line.progress} segments so far…`);
+    }
+  }
+  throw new Error('The answer is incomplete.');
+}
+
+function say(level, text) {
+  byId('query-state').className = level;
+  setText(byId('query-state'), text);
+}
+
+byId('segments-form').addEventListener('submit', (event) => {
+  event.preventDefault();
+  overview();
+});
+
+byId('query').addEventListener('submit', async (event) => {
+  event.preventDefault();
+  if (running) return running.abort();
+  running = new AbortController();
+  setText(byId('query-run'), 'Stop');
+  say('quiet', '');
+  try {
+    say('quiet', await query(running.signal));
+  } catch (error) {
+    say('bad', running.signal.aborted ? 'Stopped.' : error.message);
+  }
+  running.abort();
+  running = null;
+  setText(byId('query-run'), 'Run');
+});

@@ -1,0 +1,345 @@
+//! `/sql/<id>` runs scripts on a segment, and `/sql/` runs a query on many. docs/sql.md documents both.
+//!
+//! This module reads clients' requests and writes the answers. `tako-segments` does the rest.
+
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+
+use axum::{
+    body::Body,
+    extract::State,
+    http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use bytes::Bytes;
+use futures::stream::{self, StreamExt as _};
+use serde_json::json;
+use tako_segments::{
+    Answer, Format, ManyQuery, Rows, Script, SegmentId, Selection, Value, literal_prefix,
+};
+
+use super::{
+    access::{allowed, refuse_other_sites},
+    body::receive,
+    key::{Plus, decode},
+    problem::Problem,
+    segments::{check_prefix, id_of},
+    values::{parse_ttl, version_headers},
+};
+use crate::{Gateway, access::Scope};
+
+const SQL: &str = "/sql/";
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// Longest `Idempotency-Key`.
+const KEY_MAX: usize = 256;
+/// Longest script with its parameters.
+const SCRIPT_BYTES_MAX: usize = 16 << 20;
+/// Time that a script may take.
+const SCRIPT_MILLIS: u64 = 60_000;
+/// Time that a query on many segments may take, unless the client sets another.
+const MANY_TIME: Duration = Duration::from_secs(600);
+const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
+
+/// Runs a script: the body of a POST, or `?sql=` of a GET, which can only read.
+pub(super) async fn on_sql(
+    State(gateway): State<Arc<Gateway>>,
+    request: Request<Body>,
+) -> Response {
+    let (head, body) = request.into_parts();
+    let result = match head.method {
+        Method::GET | Method::HEAD | Method::POST => Box::pin(run(&gateway, &head, body)).await,
+        _ => Err(Problem::method("GET, HEAD, POST")),
+    };
+    result.unwrap_or_else(IntoResponse::into_response)
+}
+
+async fn run(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Problem> {
+    let mut query = query_of(head)?;
+    let id = match head.uri.path() == SQL {
+        true => None,
+        false => Some(id_of(gateway, head, SQL)?),
+    };
+    // The body keeps its share of the memory budget until the script is answered.
+    let mut body_held = None;
+    if head.method == Method::POST {
+        if query.sql.is_some() {
+            return Err(Problem::invalid("send the script in the body, or as ?sql= of a GET"));
+        }
+        refuse_other_sites(gateway, &head.headers)?;
+        let limit = (SCRIPT_BYTES_MAX, "the longest script");
+        let received = receive(gateway, &head.headers, body, limit).await?;
+        read_body(&mut query, &head.headers, &body_held.insert(received).bytes)?;
+    }
+    let format = query.format;
+    let answer = match id {
+        Some(id) => run_on_one(gateway, head, &id, query).await?,
+        None => run_on_many(gateway, head, query).await?,
+    };
+    drop(body_held);
+    Ok(rows_answer(answer, format))
+}
+
+async fn run_on_one(
+    gateway: &Gateway,
+    head: &Parts,
+    id: &SegmentId,
+    mut query: SqlQuery,
+) -> Result<Answer, Problem> {
+    if query.selects() || query.reduce.is_some() {
+        return Err(Problem::invalid(
+            "match, prefix, segments and reduce are for many segments; send them to /sql/",
+        ));
+    }
+    let script = Script { key: idempotency_key(&head.headers)?, ..query.script()? };
+    let may_write = allowed(head, Scope::Write, id.as_str());
+    let (segments, client) = (gateway.segments(), &gateway.serving);
+    if let Some(schema) = query.schema.filter(|_| may_write.is_ok() && !script.is_read_only) {
+        segments.create(client, id, &schema).await?;
+    }
+    Ok(segments.run(client, id, script, may_write.is_ok()).await?)
+}
+
+async fn run_on_many(
+    gateway: &Gateway,
+    head: &Parts,
+    mut query: SqlQuery,
+) -> Result<Answer, Problem> {
+    if !query.selects() {
+        return Err(Problem::invalid(
+            "the id of the segment is empty; add one, or select many with ?match=REGEX",
+        ));
+    }
+    let script = query.script()?;
+    let selection = match (query.segments, query.pattern, query.prefix) {
+        (Some(ids), None, None) => {
+            let id = |id: &String| {
+                allowed(head, Scope::Read, id)?;
+                Ok(SegmentId::new(id.as_bytes())?)
+            };
+            Selection::Named(ids.iter().map(id).collect::<Result<_, Problem>>()?)
+        }
+        (Some(_), ..) => return Err(Problem::invalid("give either segments, or match and prefix")),
+        (None, pattern, prefix) => {
+            let pattern = pattern.unwrap_or_default();
+            let prefix = prefix.unwrap_or_else(|| literal_prefix(&pattern).to_owned());
+            check_prefix(head, &prefix)?;
+            Selection::Matching { prefix, pattern }
+        }
+    };
+    let (reduce, is_strict, time) =
+        (query.reduce, query.is_strict, query.timeout.unwrap_or(MANY_TIME));
+    let query = ManyQuery { selection, script, reduce, is_strict, time };
+    Ok(Answer {
+        version: None,
+        rows: gateway.segments().run_on_many(&gateway.serving, query).await?,
+    })
+}
+
+fn rows_answer(Answer { version, rows }: Answer, format: Format) -> Response {
+    let mut headers = version.map(version_headers).unwrap_or_default();
+    let content_type = match format {
+        Format::Json | Format::Objects => "application/json",
+        Format::Lines | Format::Stream => "application/x-ndjson",
+        Format::Items => "application/octet-stream",
+        Format::Csv => "text/csv; charset=utf-8",
+    };
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    (headers, rows_body(rows, format)).into_response()
+}
+
+/// The body of an answer with rows. They are sent as they come.
+pub(crate) fn rows_body(rows: Rows, format: Format) -> Body {
+    match rows {
+        Rows::Whole(rows) => Body::from(rows),
+        Rows::Begun(first, rest) => {
+            let rest = stream::unfold(rest, move |mut rest| async move {
+                let piece = rest.recv().await?.or_else(|error| match format {
+                    Format::Stream => {
+                        Ok(format!("{}\n", json!({ "error": error.to_string() })).into())
+                    }
+                    // An error closes the connection before the body is complete.
+                    _ => Err(io::Error::other(error.to_string())),
+                });
+                Some((piece, rest))
+            });
+            Body::from_stream(stream::iter([Ok::<_, io::Error>(first)]).chain(rest))
+        }
+    }
+}
+
+/// A request, from its address and its body.
+#[derive(Debug, Default)]
+struct SqlQuery {
+    sql: Option<String>,
+    format: Format,
+    is_read_only: bool,
+    params: Value,
+    ignores_foreign_keys: bool,
+    timeout: Option<Duration>,
+    schema: Option<String>,
+    pattern: Option<String>,
+    prefix: Option<String>,
+    segments: Option<BTreeSet<String>>,
+    reduce: Option<String>,
+    is_strict: bool,
+}
+
+impl SqlQuery {
+    /// True if it selects many segments.
+    fn selects(&self) -> bool {
+        self.pattern.is_some() || self.prefix.is_some() || self.segments.is_some()
+    }
+
+    fn script(&mut self) -> Result<Script, Problem> {
+        let missing = "there is no script: POST it, or add ?sql=SELECT… to the address";
+        Ok(Script {
+            sql: self.sql.take().ok_or_else(|| Problem::invalid(missing))?,
+            params: self.params.take(),
+            is_read_only: self.is_read_only,
+            format: self.format,
+            ignores_foreign_keys: self.ignores_foreign_keys,
+            time_millis: self
+                .timeout
+                .map_or(SCRIPT_MILLIS, |time| SCRIPT_MILLIS.min(time.as_millis() as u64)),
+            ..Script::default()
+        })
+    }
+}
+
+fn query_of(head: &Parts) -> Result<SqlQuery, Problem> {
+    let accepted = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    let mut query = SqlQuery {
+        format: accepted.map_or(Format::Json, format_of),
+        is_read_only: head.method != Method::POST,
+        ..SqlQuery::default()
+    };
+    for pair in head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        // In a regular expression, people type `+` for a repetition.
+        let plus = if name == "match" { Plus::Sign } else { Plus::Space };
+        let value = decode(value.as_bytes(), plus)?;
+        let value = text_of(&value)?;
+        match name {
+            "sql" => query.sql = Some(value.to_owned()),
+            "read" => query.is_read_only = true,
+            "schema" => query.schema = Some(value.to_owned()),
+            "match" => query.pattern = Some(value.to_owned()),
+            "prefix" => query.prefix = Some(value.to_owned()),
+            "reduce" => query.reduce = Some(value.to_owned()),
+            "strict" => query.is_strict = is_on(name, value)?,
+            "foreign_keys" => query.ignores_foreign_keys = !is_on(name, value)?,
+            "timeout" => {
+                let wrong = || {
+                    Problem::invalid(format!(
+                        "timeout={value}: use a duration up to 1h, such as 30s"
+                    ))
+                };
+                query.timeout =
+                    Some(parse_ttl(value).filter(|time| *time <= TIMEOUT_MAX).ok_or_else(wrong)?);
+            }
+            "format" => {
+                query.format = match value {
+                    "json" => Format::Json,
+                    "ndjson" => Format::Lines,
+                    "csv" => Format::Csv,
+                    "stream" => Format::Stream,
+                    _ => {
+                        let text = format!(
+                            "format={value}: unknown format; use json, ndjson, csv or stream"
+                        );
+                        return Err(Problem::invalid(text));
+                    }
+                };
+            }
+            _ => {
+                let text = format!(
+                    "{name} is unknown; use sql, format, read, timeout, schema, foreign_keys, match, prefix, reduce or strict"
+                );
+                return Err(Problem::invalid(text));
+            }
+        }
+    }
+    Ok(query)
+}
+
+fn is_on(name: &str, value: &str) -> Result<bool, Problem> {
+    match value.to_ascii_lowercase().as_str() {
+        "" | "on" | "1" | "true" => Ok(true),
+        "off" | "0" | "false" => Ok(false),
+        _ => Err(Problem::invalid(format!("{name}={value}: use on or off"))),
+    }
+}
+
+fn format_of(accept: &str) -> Format {
+    match accept {
+        "application/x-ndjson" => Format::Lines,
+        accept if accept.starts_with("text/csv") => Format::Csv,
+        _ => Format::Json,
+    }
+}
+
+/// Reads a body: plain SQL, or JSON. No SQL begins with a brace, so JSON needs no `Content-Type`.
+fn read_body(query: &mut SqlQuery, headers: &HeaderMap, body: &Bytes) -> Result<(), Problem> {
+    let text = text_of(body)?;
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    if !content_type.is_some_and(|it| it.to_ascii_lowercase().contains("json"))
+        && !text.trim_start().starts_with('{')
+    {
+        query.sql = Some(text.to_owned());
+        return Ok(());
+    }
+    let wrong = |error: String| {
+        Problem::invalid(format!(
+            "{error}; the body is JSON such as {{\"sql\": \"SELECT ?\", \"params\": [1]}}"
+        ))
+    };
+    let mut fields = match serde_json::from_str(text) {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) => return Err(wrong("the body is no object".into())),
+        Err(error) => return Err(wrong(error.to_string())),
+    };
+    let Some(Value::String(sql)) = fields.remove("sql") else {
+        return Err(wrong("sql is missing, or no text".into()));
+    };
+    query.sql = Some(sql);
+    for (name, value) in fields {
+        match (name.as_str(), value) {
+            ("params", params) => query.params = params,
+            ("reduce" | "segments", Value::Null) => {}
+            ("reduce", Value::String(sql)) => query.reduce = Some(sql),
+            ("reduce", _) => return Err(wrong("reduce is no text".into())),
+            ("segments", ids) => {
+                let ids = serde_json::from_value(ids);
+                query.segments = ids.map_err(|_| wrong("segments is no array of ids".into()))?;
+            }
+            (other, _) => return Err(wrong(format!("{other} is unknown"))),
+        }
+    }
+    Ok(())
+}
+
+/// Text in UTF-8; a byte order mark is left out.
+pub(super) fn text_of(bytes: &[u8]) -> Result<&str, Problem> {
+    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
+        return Err(Problem::invalid("the script is in UTF-16; send it in UTF-8"));
+    }
+    let text = std::str::from_utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes));
+    let text = text.map_err(|error| {
+        let at = error.valid_up_to();
+        Problem::invalid(format!("the script is not UTF-8 at byte {at}; send it in UTF-8"))
+    })?;
+    match text.find('\0') {
+        Some(at) => Err(Problem::invalid(format!("the script has a NUL character at byte {at}"))),
+        None => Ok(text),
+    }
+}
+
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+    let Some(key) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
+    match std::str::from_utf8(key.as_bytes()) {
+        Ok(key) if (1..=KEY_MAX).contains(&key.len()) => Ok(Some(key.to_owned())),
+        _ => Err(Problem::invalid(format!(
+            "Idempotency-Key is not UTF-8 text of 1 to {KEY_MAX} bytes"
+        ))),
+    }
+}

@@ -1,0 +1,115 @@
+//! Tests of `/sql/`, which runs a query on many segments, and of the overview.
+
+use serde_json::{Value, json};
+use tako_gateway::GatewayOptions;
+
+use crate::{
+    common::{Answer, Place, configuration, eventually},
+    sql::ok,
+};
+
+/// Makes the segments `Shop-0` and so on. Each has its number in two rows.
+async fn shops(place: &Place, count: usize) {
+    for n in 0..count {
+        let rows = format!("('a', {n}, randomblob({n} * 50)), ('b', {n}, NULL)");
+        ok(
+            place,
+            &format!("Shop-{n}"),
+            &format!("CREATE TABLE t (kind, n, x); INSERT INTO t VALUES {rows}"),
+        )
+        .await;
+    }
+}
+
+async fn many(place: &Place, options: &str, body: Value) -> Answer {
+    place.ask("POST", &format!("/sql/?{options}"), "", body.to_string().as_bytes()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_of_matching_segments_are_reduced_and_failed_ones_are_named() {
+    let place = Place::one().await;
+    shops(&place, 150).await;
+    ok(&place, "Shop-broken", "CREATE TABLE other (x)").await;
+    ok(&place, "no-Shop-1", "CREATE TABLE t (kind, n); INSERT INTO t VALUES ('a', 5)").await;
+    assert_eq!(place.ask("DELETE", "/segments/Shop-149", "", b"").await.status, 204);
+    let sums = json!({
+        "sql": "SELECT kind, sum(n) AS n FROM t WHERE n >= :least GROUP BY kind",
+        "reduce": "SELECT kind, sum(n) AS n, count(DISTINCT segment) + :least AS shops FROM results GROUP BY kind",
+        "params": {"least": 1},
+    });
+    let failed = json!([{"segment": "Shop-broken", "error": "no such table: t"}]);
+    let rows = json!([["a", 11_026, 149], ["b", 11_026, 149]]);
+    assert_eq!(
+        many(&place, "match=%5EShop", sums.clone()).await.json(),
+        json!({"columns": ["kind", "n", "shops"], "rows": rows, "segments": 149, "failures": 1, "failed": failed})
+    );
+    for strict in ["strict", "format=csv"] {
+        many(&place, &format!("prefix=Shop&{strict}"), sums.clone())
+            .await
+            .problem(400, "segment Shop-broken: no such");
+    }
+    assert_eq!(
+        many(&place, "strict&match=%5EShop-%5Cd+$", sums.clone()).await.json()["rows"],
+        rows
+    );
+    many(&place, "match=nothing", sums.clone()).await.problem(404, "no segment matches");
+    many(&place, "match=(", sums).await.problem(400, "no regular expression");
+    many(&place, "match=-1", json!({"sql": "DELETE FROM t"})).await.problem(403, "may only read");
+    for (reduce, says) in
+        [("SELECT y FROM results", "reduce: no such column"), ("ATTACH 'x' AS x", "one database")]
+    {
+        many(&place, "match=-1$", json!({"sql": "SELECT 1", "reduce": reduce}))
+            .await
+            .problem(400, says);
+    }
+    let other = many(&place, "match=-1$", json!({"sql": "SELECT * FROM t"})).await.json();
+    assert!(
+        other["failed"][0]["error"].as_str().is_some_and(|it| it.contains("columns")),
+        "{other}"
+    );
+
+    ok(&place, "Shop-17", "INSERT INTO t VALUES ('c', 0, zeroblob(99000))").await;
+    let overview = place.get("/segments/?overview&prefix=Shop-1").await.json();
+    assert_eq!((&overview["count"], &overview["complete"]), (&json!(60), &json!(true)));
+    assert_eq!([&overview["largest"][0][0], &overview["busiest"][0][0]], ["Shop-17"; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_format_names_the_segment_of_a_row() {
+    let place = Place::one().await;
+    shops(&place, 2).await;
+    let query = json!({"sql": "SELECT n AS segment, x'00' AS 'a\"b' FROM t LIMIT 1"});
+    let csv = many(&place, "match=1&format=csv", query.clone()).await;
+    assert_eq!(csv.text(), "segment,segment:1,\"a\"\"b\"\r\nShop-1,1,AA==\r\n");
+    let lines = many(&place, "match=1&format=ndjson", query.clone()).await;
+    let report = "{\"segments\":1,\"failures\":0,\"failed\":[]}\n";
+    assert!(lines.text().starts_with("{\"segment\":\"Shop-1\",") && lines.text().ends_with(report));
+    assert_eq!(many(&place, "match=2", query.clone()).await.json()["rows"], json!([]));
+    let named = json!({"sql": query["sql"], "reduce": "SELECT * FROM results", "segments": ["Shop-1", "gone", "Shop-1"]});
+    let named = many(&place, "", named).await.json();
+    assert_eq!(named["rows"], json!([["Shop-1", 1, {"base64": "AA=="}]]));
+    assert_eq!(named["failed"][0]["segment"], "gone");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_of_any_length_count_once_also_without_one_node() {
+    let mut place = Place::started(&configuration(3), GatewayOptions::default()).await;
+    place.start("n2").await;
+    place.start("n3").await;
+    eventually("all nodes serve", async || {
+        place.nodes.iter().all(|it| it.serving.completeness().is_ok())
+    })
+    .await;
+    shops(&place, 20).await;
+    // From no row to 1.9 MB: several calls for a partition, and segments that are read singly.
+    let query = json!({
+        "sql": "WITH RECURSIVE c(i) AS (SELECT max(n) FROM t UNION ALL SELECT i - 1 FROM c WHERE 0 < i) \
+            SELECT zeroblob(100000) AS x FROM c WHERE 0 < i",
+        "reduce": "SELECT count(*), sum(length(x)) FROM results",
+    });
+    for _ in 0..2 {
+        let answer = many(&place, "match=&strict", query.clone()).await;
+        assert_eq!(answer.json()["rows"], json!([[190, 19_000_000]]), "{}", answer.text());
+        place.cut("n2", &["n1", "n3"]);
+    }
+}

@@ -1,0 +1,278 @@
+//! One process that runs SQLite: its start, its open sessions, and the exchange of orders and answers.
+
+use std::{
+    collections::{HashMap, HashSet, VecDeque},
+    io,
+    os::{fd::OwnedFd, unix::net::UnixStream as BlockingStream},
+    process::Stdio,
+};
+
+use bytes::Bytes;
+use tako_sqlite::{
+    Pages, ScriptError,
+    worker::{
+        BatchEnd, Kind, Order, Queried, Sessions, frame_head, put_pages, read_frame, serve,
+        take_frame_head, take_pages,
+    },
+};
+use tako_types::Version;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, BufStream},
+    net::UnixStream,
+    process::{Child, Command},
+};
+
+use super::{LIMITS, Launch, Ran};
+use crate::{
+    RowSender, SegmentError, SegmentId,
+    image::{Image, PageReader},
+};
+
+/// Most bytes of the databases that a process keeps open.
+const OPEN_BYTES_MAX: u64 = 128 << 20;
+/// Most databases that a process keeps open.
+const OPEN_MAX: usize = 1_024;
+/// Memory that is counted for a database that is not held whole. Its changed pages come on top.
+const PARTIAL_BYTES: u64 = 32 << 20;
+
+/// The purpose of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Purpose {
+    Write,
+    View,
+}
+
+pub(super) struct Session {
+    number: u64,
+    /// The version that its database is; `None` for a new segment, or while a commit is not settled.
+    pub(super) version: Option<Version>,
+    pub(super) bytes: u64,
+    pub(super) page_bytes: u64,
+    /// Provides the pages of a long database.
+    pub(super) reader: Option<PageReader>,
+    /// Pages of a long database that commits have changed.
+    pub(super) changed: HashSet<u32>,
+}
+
+/// The way to a worker.
+enum Link {
+    Stream(BufStream<UnixStream>),
+    /// The worker itself, and its answers that were not read yet.
+    Here(Box<Sessions>, VecDeque<u8>),
+}
+
+impl Link {
+    fn over(stream: BlockingStream) -> io::Result<Self> {
+        stream.set_nonblocking(true)?;
+        let stream = UnixStream::from_std(stream)?;
+        Ok(Self::Stream(BufStream::with_capacity(64 << 10, 8 << 10, stream)))
+    }
+}
+
+pub(super) struct Worker {
+    link: Link,
+    pub(super) sessions: HashMap<(SegmentId, Purpose), Session>,
+    /// Sessions in the order of their last use.
+    used: VecDeque<(SegmentId, Purpose)>,
+    last_number: u64,
+    /// The reason why a page could not be read for the present script.
+    pub(super) failure: Option<SegmentError>,
+    /// Killed when it is dropped.
+    _child: Option<Child>,
+}
+
+impl Worker {
+    pub(super) fn start(launch: &Launch) -> io::Result<Self> {
+        let (link, child) = match launch {
+            Launch::Process { program, arguments } => {
+                let (ours, theirs) = BlockingStream::pair()?;
+                // The process gets no secrets of this one.
+                let mut command = Command::new(program);
+                command.arg0("tako").args(arguments).env_clear().kill_on_drop(true);
+                // A Ctrl-C in a terminal must reach only the node, which then finishes its requests.
+                command.process_group(0);
+                command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(Stdio::null());
+                (Link::over(ours)?, Some(command.spawn()?))
+            }
+            Launch::Thread => {
+                let (ours, theirs) = BlockingStream::pair()?;
+                // It ends when our end is closed.
+                std::thread::Builder::new().name("sql".into()).spawn(|| serve(theirs))?;
+                (Link::over(ours)?, None)
+            }
+            Launch::Here => (Link::Here(Box::default(), VecDeque::new()), None),
+        };
+        let (sessions, used) = (HashMap::new(), VecDeque::new());
+        Ok(Self { link, sessions, used, last_number: 0, failure: None, _child: child })
+    }
+
+    /// Sends an order; `pages` is the frame that follows some orders.
+    async fn order(&mut self, order: Order, pages: Option<Bytes>) -> io::Result<()> {
+        let stream = match &mut self.link {
+            Link::Stream(stream) => stream,
+            Link::Here(sessions, answers) => {
+                return sessions.answer(order, pages.unwrap_or_default(), answers);
+            }
+        };
+        let order = serde_json::to_vec(&order)?;
+        stream.write_all(&frame_head(Kind::Json, order.len())).await?;
+        stream.write_all(&order).await?;
+        if let Some(pages) = pages {
+            stream.write_all(&frame_head(Kind::Pages, pages.len())).await?;
+            stream.write_all(&pages).await?;
+        }
+        Ok(())
+    }
+
+    /// Opens a database. Without `pages`, the process asks for each one when it needs it.
+    pub(super) async fn open(
+        &mut self,
+        which: (SegmentId, Purpose),
+        version: Option<Version>,
+        image: Image,
+        pages: Option<Pages>,
+    ) -> io::Result<()> {
+        let is_partial = pages.is_none();
+        let bytes = if is_partial { PARTIAL_BYTES } else { image.bytes() };
+        self.close(&which).await?;
+        self.make_room(bytes).await?;
+        self.last_number += 1;
+        let number = self.last_number;
+        let (page_bytes, count) = (image.page_bytes, image.count);
+        let order = Order::Open { session: number, page_bytes, count, limits: LIMITS, is_partial };
+        self.order(order, pages.as_ref().map(put_pages)).await?;
+        self.used.push_back(which.clone());
+        let reader = is_partial.then(|| PageReader::new(image));
+        let (page_bytes, changed) = (page_bytes as u64, HashSet::new());
+        let session = Session { number, version, bytes, page_bytes, reader, changed };
+        self.sessions.insert(which.clone(), session);
+        if is_partial {
+            self.answer(&which).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends sessions until another one with so many bytes fits.
+    async fn make_room(&mut self, bytes: u64) -> io::Result<()> {
+        let mut held: u64 = self.sessions.values().map(|session| session.bytes).sum();
+        while OPEN_BYTES_MAX < held + bytes || OPEN_MAX <= self.sessions.len() {
+            let Some(oldest) = self.used.front().cloned() else { break };
+            held -= self.sessions.get(&oldest).map_or(0, |session| session.bytes);
+            self.close(&oldest).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn close(&mut self, which: &(SegmentId, Purpose)) -> io::Result<()> {
+        self.used.retain(|used| used != which);
+        match self.sessions.remove(which) {
+            Some(session) => self.order(Order::Close { session: session.number }, None).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Sends the orders that have no answer.
+    pub(super) async fn flush(&mut self) -> io::Result<()> {
+        match &mut self.link {
+            Link::Stream(stream) => stream.flush().await,
+            Link::Here(..) => Ok(()),
+        }
+    }
+
+    /// The number of a session, which is now the last one used.
+    pub(super) fn using(&mut self, which: &(SegmentId, Purpose)) -> io::Result<u64> {
+        let session = self.sessions.get(which).ok_or(io::ErrorKind::NotFound)?.number;
+        if self.used.back() != Some(which) {
+            self.used.retain(|used| used != which);
+            self.used.push_back(which.clone());
+        }
+        Ok(session)
+    }
+
+    /// The next frame of an answer. Until it comes, the process gets the pages that it asks for.
+    async fn answer(&mut self, which: &(SegmentId, Purpose)) -> io::Result<(Kind, Bytes)> {
+        loop {
+            let (kind, content) = self.read_frame().await?;
+            if kind != Kind::Need {
+                return Ok((kind, content));
+            }
+            let number = content.first_chunk().copied().map(u32::from_be_bytes);
+            let reader = self.sessions.get_mut(which).and_then(|session| session.reader.as_mut());
+            let (Some(number), Some(reader)) = (number, reader) else {
+                return Err(io::ErrorKind::InvalidData.into());
+            };
+            let (kind, content) = match reader.read(number).await {
+                Ok(pages) => (Kind::Pages, put_pages(&pages)),
+                Err(error) => {
+                    self.failure = Some(error);
+                    (Kind::Json, Bytes::new())
+                }
+            };
+            if let Link::Stream(stream) = &mut self.link {
+                stream.write_all(&frame_head(kind, content.len())).await?;
+                stream.write_all(&content).await?;
+            }
+        }
+    }
+
+    async fn read_frame(&mut self) -> io::Result<(Kind, Bytes)> {
+        let stream = match &mut self.link {
+            Link::Stream(stream) => stream,
+            Link::Here(_, answers) => {
+                let (kind, content) = read_frame(answers)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                return Ok((kind, content.into()));
+            }
+        };
+        // Sends what is left of the order.
+        stream.flush().await?;
+        let mut head = [0; 5];
+        stream.read_exact(&mut head).await?;
+        let (length, kind) = take_frame_head(head)?;
+        let mut content = vec![0; length];
+        stream.read_exact(&mut content).await?;
+        Ok((kind, content.into()))
+    }
+
+    /// Carries out an order with several scripts.
+    pub(super) async fn batch(
+        &mut self,
+        which: &(SegmentId, Purpose),
+        order: Order,
+        body: Option<Bytes>,
+    ) -> io::Result<Ran> {
+        self.order(order, body).await?;
+        let (_, mut rows) = self.answer(which).await?;
+        let (_, changes) = self.answer(which).await?;
+        let (_, end) = self.answer(which).await?;
+        let BatchEnd { results, page_bytes, count } = serde_json::from_slice(&end)?;
+        let one = |queried| match queried {
+            Queried::Rows(length) if rows.len() < length => Err(io::ErrorKind::InvalidData.into()),
+            Queried::Rows(length) => Ok(Some(Ok(rows.split_to(length)))),
+            Queried::Failed(error) => Ok(Some(Err(error.into()))),
+            Queried::Long => Ok(None),
+        };
+        let results = results.into_iter().map(one).collect::<io::Result<_>>()?;
+        Ok(Ran { results, changes: take_pages(&changes, page_bytes)?, page_bytes, count })
+    }
+
+    /// Carries out an order, and passes its rows on as they come. Returns SQLite's error, if there is one.
+    pub(super) async fn stream(
+        &mut self,
+        which: &(SegmentId, Purpose),
+        (order, body): (Order, Option<Bytes>),
+        sender: Option<&RowSender>,
+    ) -> io::Result<Option<ScriptError>> {
+        self.order(order, body).await?;
+        loop {
+            match (self.answer(which).await?, sender) {
+                // If nobody waits for the rows any more, the process is stopped.
+                ((Kind::Rows, rows), Some(sender)) => {
+                    let sent = sender.send(Ok(rows)).await;
+                    sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
+                }
+                ((Kind::Json, end), _) => return Ok(serde_json::from_slice(&end)?),
+                _ => return Err(io::ErrorKind::InvalidData.into()),
+            }
+        }
+    }
+}

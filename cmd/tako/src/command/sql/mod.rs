@@ -1,0 +1,91 @@
+//! `tako sql`, also started as `trough-shell`: a shell for SQL on one segment or thousands.
+//!
+//! ```text
+//! terminal (editor.rs), -c or a pipe ─► input.rs: commands ─► shell.rs ─► server.rs: HTTP
+//!                                                                └─► render.rs ─► screen.rs: terminal, pager
+//! ```
+//! This file owns the arguments, and chooses the source of commands. docs/shell.md is the manual.
+
+mod editor;
+mod help;
+mod input;
+mod render;
+mod screen;
+mod server;
+mod shell;
+
+use std::{
+    io::{self, IsTerminal as _, Read as _},
+    process::ExitCode,
+};
+
+use clap::Args;
+use tako_types::text_of;
+
+use self::{render::Style, server::Server, shell::Shell};
+use crate::{failure::Failure, security::AskArgs};
+
+const AFTER_HELP: &str = "\
+Examples:
+  tako sql -w shop                                open a shell that may write the segment shop
+  tako sql shop -f csv -c 'SELECT * FROM books'
+  tako sql -c 'CONNECT MATCHING ^shop' -c 'SELECT count(*) FROM books'
+
+HELP in the shell lists its commands. With -c or a pipe, the first error ends the shell.";
+
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct SqlArgs {
+    /// Segments to connect to
+    #[arg(value_name = "SEGMENT")]
+    segments: Vec<String>,
+    /// HTTP address of a node or proxy
+    #[arg(
+        short,
+        long,
+        env = "TAKO_URL",
+        default_value = "localhost:8080",
+        alias = "rethinkdb-trough-db-url"
+    )]
+    url: String,
+    /// Allow commands that write
+    #[arg(short, long)]
+    writable: bool,
+    /// Schema of the segments that a write creates
+    #[arg(short, long, default_value = "default")]
+    schema: String,
+    /// Run this command and end; repeat it for several
+    #[arg(short, long)]
+    command: Vec<String>,
+    /// Format of the rows
+    #[arg(short, long, value_enum, ignore_case = true, default_value_t = Style::Table)]
+    format: Style,
+    /// Print each request to standard error
+    #[arg(short, long)]
+    verbose: bool,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Runs the shell. It blocks, and has a runtime of its own for requests.
+pub(crate) fn run(args: &SqlArgs) -> Result<ExitCode, Failure> {
+    let is_interactive = args.command.is_empty() && io::stdin().is_terminal();
+    let server = Server::new(args, is_interactive)?;
+    let mut shell = Shell::new(&server, args, is_interactive);
+    if is_interactive {
+        editor::run(&mut shell, &server)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.command.is_empty() {
+        let mut bytes = Vec::new();
+        let text = io::stdin().read_to_end(&mut bytes).and_then(|_| text_of(bytes));
+        shell
+            .run_text(&text.map_err(|error| {
+                Failure::invalid(format!("cannot read the commands: {error}"))
+            })?)?;
+    }
+    for command in &args.command {
+        shell.run_text(command)?;
+    }
+    shell.check_end().map(|()| ExitCode::SUCCESS)
+}

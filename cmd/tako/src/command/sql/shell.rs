@@ -1,0 +1,290 @@
+//! Carries out the shell's commands, and keeps its state: connected segments, format, last query.
+
+mod files;
+mod rows;
+
+use clap::ValueEnum as _;
+use reqwest::Method;
+use tako_types::ErrorKind;
+
+use super::{
+    SqlArgs,
+    help::{canonical, help},
+    input::{commands, first_word, is_command, reads, sets_foreign_keys, unquoted, words},
+    render::Style,
+    server::{Connected, Server, document, escaped},
+};
+use crate::failure::Failure;
+
+/// The user's tables and views, without those of SQLite and Tako.
+pub(super) const TABLES: &str = "FROM sqlite_schema WHERE type IN ('table', 'view') \
+    AND name NOT GLOB 'sqlite_*' AND name <> 'tako_requests'";
+
+pub(super) struct Shell<'a> {
+    server: &'a Server,
+    args: &'a SqlArgs,
+    is_interactive: bool,
+    pub(super) connected: Connected,
+    style: Style,
+    /// The last query, and the script that reduced it.
+    last: Option<(String, Option<String>)>,
+    /// The statements since BEGIN.
+    transaction: Option<Vec<String>>,
+    /// False after `PRAGMA foreign_keys=OFF`.
+    has_foreign_keys: bool,
+    /// Number of files that INFILE is running.
+    depth: usize,
+    pub(super) has_ended: bool,
+}
+
+/// The error for a command with wrong arguments.
+fn usage(command: &str) -> Failure {
+    Failure::invalid(format!(
+        "{command} has other arguments:\n{}",
+        help(command).unwrap_or_default()
+    ))
+}
+
+impl<'a> Shell<'a> {
+    pub(super) fn new(server: &'a Server, args: &'a SqlArgs, is_interactive: bool) -> Self {
+        let (connected, style) = (Connected::Named(args.segments.clone()), args.format);
+        Self {
+            server,
+            args,
+            is_interactive,
+            connected,
+            style,
+            last: None,
+            transaction: None,
+            has_foreign_keys: true,
+            depth: 0,
+            has_ended: false,
+        }
+    }
+
+    pub(super) fn prompt(&self, name: &str) -> String {
+        let mode = if self.args.writable { "rw" } else { "ro" };
+        let open = if self.transaction.is_some() { "*" } else { "" };
+        match self.connected.ids() {
+            [] => format!("{name}> "),
+            [id] => format!("{name}:{id}({mode}){open}> "),
+            ids => format!("{name}:[{} segments]({mode})> ", ids.len()),
+        }
+    }
+
+    /// Runs the commands of a text, up to the first error.
+    pub(super) fn run_text(&mut self, text: &str) -> Result<(), Failure> {
+        commands(text)
+            .into_iter()
+            .try_for_each(|command| if self.has_ended { Ok(()) } else { self.run(command) })
+    }
+
+    /// Fails if the input has ended within a transaction.
+    pub(super) fn check_end(&self) -> Result<(), Failure> {
+        match self.transaction {
+            Some(_) => {
+                Err(Failure::invalid("COMMIT is missing, so nothing after BEGIN was stored"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn run(&mut self, command: &str) -> Result<(), Failure> {
+        let (word, rest) = first_word(command);
+        match canonical(&word) {
+            "QUIT" => self.has_ended = true,
+            "HELP" => println!(
+                "{}",
+                help(rest).ok_or_else(|| Failure::invalid(format!(
+                    "{rest} is no command; HELP lists all"
+                )))?
+            ),
+            _ if self.transaction.is_some() => self.gather(command)?,
+            "BEGIN" => self.transaction = self.written_segment().map(|_| Some(Vec::new()))?,
+            "CONNECT" => self.connect(rest)?,
+            "FORMAT" if rest.is_empty() => {
+                println!("{}", format!("{:?}", self.style).to_uppercase())
+            }
+            "FORMAT" => self.style = Style::from_str(rest, true).map_err(|_| usage("FORMAT"))?,
+            "SHOW" => self.show(rest)?,
+            "REDUCE" | "INFILE" | "EXPORT" if rest.is_empty() => return Err(usage(&word)),
+            "REDUCE" => {
+                let sql = self.last_query()?.0.clone();
+                self.query(&sql, Some(rest))?;
+                self.last = Some((sql, Some(rest.to_owned())));
+            }
+            "INFILE" => self.run_file(unquoted(rest))?,
+            "EXPORT" => self.export(unquoted(rest))?,
+            "REGISTER" => self.register(&words(rest))?,
+            "PROMOTE" | "RELEASE" | "SHRED" => self.manage(&word, words(rest))?,
+            "SAVEPOINT" => {
+                return Err(Failure::invalid(
+                    "SAVEPOINT needs BEGIN, because each statement commits by itself",
+                ));
+            }
+            "PRAGMA" if sets_foreign_keys(command).is_some() => {
+                self.has_foreign_keys = sets_foreign_keys(command) == Some(true)
+            }
+            _ if !reads(command) => self.write(command)?,
+            _ => {
+                self.last = Some((command.to_owned(), None));
+                // Only SQLite knows if these write.
+                let may_write =
+                    matches!(word.as_str(), "WITH" | "PRAGMA") && self.written_segment().is_ok();
+                if may_write { self.write(command)? } else { self.query(command, None)? }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a statement to the open transaction, or ends that.
+    fn gather(&mut self, command: &str) -> Result<(), Failure> {
+        let (word, rest) = first_word(command);
+        match word.as_str() {
+            "COMMIT" | "END" => {
+                let statements = self.transaction.take().unwrap_or_default();
+                // A statement may end with a comment, so the semicolon has its own line.
+                return self.write(&statements.join("\n;"));
+            }
+            "ROLLBACK" if !words(rest).iter().any(|word| word.eq_ignore_ascii_case("to")) => {
+                self.transaction = None
+            }
+            word if is_command(command) && word != "RELEASE" => {
+                self.transaction = None;
+                return Err(Failure::invalid(format!(
+                    "{word} cannot run within a transaction; nothing after BEGIN was stored"
+                )));
+            }
+            word => {
+                if word == "SELECT" {
+                    eprintln!("SELECT runs at COMMIT, which shows the rows of the last statement");
+                }
+                self.transaction.get_or_insert_default().push(command.to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    fn connect(&mut self, rest: &str) -> Result<(), Failure> {
+        self.connected = match (after(rest, "matching").map(unquoted), words(rest)) {
+            (None, ids) if !ids.is_empty() => Connected::Named(ids),
+            (None | Some(""), _) => return Err(usage("CONNECT")),
+            (Some(pattern), _) => {
+                let ids = self.server.segments(pattern, u32::MAX)?;
+                if ids.is_empty() {
+                    return Err(Failure::new(
+                        ErrorKind::NotFound,
+                        format!("no segment matches {pattern}"),
+                    ));
+                }
+                Connected::Matching(pattern.to_owned(), ids)
+            }
+        };
+        Ok(())
+    }
+
+    fn show(&self, what: &str) -> Result<(), Failure> {
+        let (word, rest) = first_word(what);
+        match (word.as_str(), rest) {
+            ("TABLES", "") => self.query(&format!("SELECT name {TABLES} ORDER BY name"), None),
+            ("CREATE", _) => {
+                let name = unquoted(after(rest, "table").ok_or_else(|| usage("SHOW"))?)
+                    .replace('\'', "''");
+                self.query(
+                    &format!("SELECT sql {TABLES} AND '{name}' COLLATE NOCASE IN (name, '')"),
+                    None,
+                )
+            }
+            ("CONNECTIONS", "") => self.list("segment", self.connected.ids()),
+            ("SEGMENTS", _) => {
+                let pattern = after(rest, "matching")
+                    .or(rest.is_empty().then_some(""))
+                    .ok_or_else(|| usage("SHOW"))?;
+                self.list("segment", &self.server.segments(unquoted(pattern), u32::MAX)?)
+            }
+            ("SCHEMAS" | "SCHEMA", "") => {
+                let all = document(&self.server.text(Method::GET, "/schemas/")?)?;
+                self.list("schema", &rows::texts(&all["schemas"]))
+            }
+            ("SCHEMA", name) => {
+                let sql = self
+                    .server
+                    .text(Method::GET, &format!("/schemas/{}", escaped(unquoted(name))))?;
+                self.list("sql", &sql.lines().map(str::to_owned).collect::<Vec<_>>())
+            }
+            _ => Err(usage("SHOW")),
+        }
+    }
+
+    /// Promotes, releases or deletes segments, one after the other.
+    fn manage(&self, command: &str, mut ids: Vec<String>) -> Result<(), Failure> {
+        self.check_writable(command)?;
+        if command == "SHRED" && (ids.len() < 2 || !ids.remove(0).eq_ignore_ascii_case("segment")) {
+            return Err(usage(command));
+        }
+        let (method, option, done) = match command {
+            "SHRED" => (Method::DELETE, "", "deleted"),
+            "PROMOTE" => (Method::POST, "?promote", "promoted"),
+            _ => (Method::POST, "?release", "released"),
+        };
+        for id in if ids.is_empty() { self.some_segments()? } else { &ids } {
+            let answer =
+                self.server.text(method.clone(), &format!("/segments/{}{option}", escaped(id)));
+            let answer = answer
+                .map_err(|error| Failure::new(error.kind(), format!("segment {id}: {error}")))?;
+            match document(&answer).unwrap_or_default()["remote_path"].as_str() {
+                Some(path) => self.note(&format!("{done} {id} to {path}")),
+                None => self.note(&format!("{done} {id}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints a confirmation. It stays out of JSON and CSV.
+    fn note(&self, text: &str) {
+        if self.style == Style::Table { println!("{text}") } else { eprintln!("{text}") }
+    }
+
+    fn last_query(&self) -> Result<&(String, Option<String>), Failure> {
+        self.last
+            .as_ref()
+            .ok_or_else(|| Failure::invalid("there is no query yet; run a SELECT first"))
+    }
+
+    fn some_segments(&self) -> Result<&[String], Failure> {
+        let ids = Some(self.connected.ids()).filter(|ids| !ids.is_empty());
+        ids.ok_or_else(|| {
+            Failure::invalid("no segment is connected; use CONNECT, or SHOW SEGMENTS to list them")
+        })
+    }
+
+    fn one_segment(&self) -> Result<&str, Failure> {
+        match self.some_segments()? {
+            [id] => Ok(id),
+            ids => Err(Failure::invalid(format!(
+                "{} segments are connected, but this needs one; use CONNECT",
+                ids.len()
+            ))),
+        }
+    }
+
+    fn written_segment(&self) -> Result<&str, Failure> {
+        self.check_writable("anything but queries and the commands of HELP")?;
+        self.one_segment()
+    }
+
+    fn check_writable(&self, what: &str) -> Result<(), Failure> {
+        match self.args.writable {
+            true => Ok(()),
+            false => Err(Failure::invalid(format!(
+                "the shell is read-only; start it with -w for {what}"
+            ))),
+        }
+    }
+}
+
+/// The rest of a text whose first word is `keyword`.
+fn after<'a>(text: &'a str, keyword: &str) -> Option<&'a str> {
+    let (first, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    first.eq_ignore_ascii_case(keyword).then(|| rest.trim())
+}

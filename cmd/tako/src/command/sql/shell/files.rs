@@ -1,0 +1,102 @@
+//! The shell's commands that read or write files: INFILE, REGISTER and EXPORT.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::PathBuf,
+};
+
+use reqwest::Method;
+use tako_types::text_of;
+
+use super::{
+    super::{
+        input::{commands, first_word, is_command, reads, sets_foreign_keys},
+        render::{Printer, Style},
+        screen::Screen,
+        server::escaped,
+    },
+    Shell, usage,
+};
+use crate::failure::Failure;
+
+/// Most files that run each other.
+const DEPTH_MAX: usize = 16;
+
+/// The path of a name, in which `~/` is the home folder.
+fn path_of(name: &str) -> PathBuf {
+    let home = name.strip_prefix("~/").zip(std::env::home_dir());
+    home.map_or_else(|| name.into(), |(rest, home)| home.join(rest))
+}
+
+fn read(name: &str) -> Result<String, Failure> {
+    let text = fs::read(path_of(name)).and_then(text_of);
+    text.map_err(|error| Failure::invalid(format!("cannot read {name}: {error}")))
+}
+
+impl Shell<'_> {
+    pub(super) fn run_file(&mut self, name: &str) -> Result<(), Failure> {
+        if self.depth == DEPTH_MAX {
+            return Err(Failure::invalid(format!(
+                "INFILE is nested {DEPTH_MAX} deep; {name} may run itself"
+            )));
+        }
+        let text = read(name)?;
+        let all = commands(&text);
+        let is_plain = |it: &&str| {
+            !is_command(it) && sets_foreign_keys(it).is_none() && first_word(it).0 != "BEGIN"
+        };
+        if all.iter().all(is_plain) && !all.iter().all(|it| reads(it)) {
+            return self.write(&all.join("\n;"));
+        }
+        self.depth += 1;
+        let ran = self.run_text(&text).and_then(|()| self.check_end());
+        (self.depth, self.transaction) = (self.depth - 1, None);
+        ran
+    }
+
+    pub(super) fn register(&self, words: &[String]) -> Result<(), Failure> {
+        let (name, file) = match words {
+            [name, file] => (name, file),
+            [schema, name, file] if schema.eq_ignore_ascii_case("schema") => (name, file),
+            _ => return Err(usage("REGISTER")),
+        };
+        let request = self.server.request(Method::PUT, &format!("/schemas/{}", escaped(name)));
+        self.server.send(request.body(read(file)?))?;
+        self.note(&format!("registered {name}"));
+        Ok(())
+    }
+
+    /// Saves rows or a database. The file gets its name only once it is complete.
+    pub(super) fn export(&self, name: &str) -> Result<(), Failure> {
+        let failed =
+            |error: io::Error| Failure::unavailable(format!("cannot write {name}: {error}"));
+        let (path, draft) =
+            (path_of(name), path_of(&format!("{name}.{}.part", std::process::id())));
+        if path.exists() && !path.is_file() {
+            return Err(Failure::invalid(format!("{name} is no regular file; name another one")));
+        }
+        let mut file = File::create_new(&draft).map_err(failed)?;
+        let save = || {
+            let style = match path.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
+                Some("csv") => Style::Csv,
+                Some("json") => Style::Raw,
+                _ => {
+                    let path = format!("/segments/{}", escaped(self.one_segment()?));
+                    let mut response = self.server.send(self.server.request(Method::GET, &path))?;
+                    while let Some(piece) = self.server.piece(&mut response)? {
+                        file.write_all(&piece).map_err(failed)?;
+                    }
+                    return Ok(());
+                }
+            };
+            let (sql, reduce) = self.last_query()?;
+            let request = self.server.query(&self.connected, sql, reduce.as_deref());
+            self.print(request, Printer::new(style, Screen::over(file)))
+        };
+        let saved = save().and_then(|()| fs::rename(&draft, &path).map_err(failed));
+        saved.inspect_err(|_| drop(fs::remove_file(&draft)))?;
+        self.note(&format!("saved {name}"));
+        Ok(())
+    }
+}

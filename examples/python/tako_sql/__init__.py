@@ -1,0 +1,290 @@
+"""The Python DB-API (PEP 249) for Tako's segments, over HTTP. docs/python.md is the manual.
+
+Each `execute` and each `executemany` is one transaction, which is committed when the call returns.
+"""
+
+from __future__ import annotations
+
+import base64
+import datetime
+import decimal
+import http.client
+import itertools
+import json
+import math
+import numbers
+import os
+import re
+import ssl
+import time
+import urllib.parse
+import uuid
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+apilevel = "2.0"
+threadsafety = 1
+paramstyle = "qmark"
+#: The oldest SQLite in any release of Tako is newer. SQLAlchemy chooses its SQL by this.
+sqlite_version_info = (3, 50, 0)
+
+Row = tuple[Any, ...]
+Parameters = Sequence[Any] | Mapping[str, Any]
+
+#: Seconds before each further attempt of a request that the cluster could not answer.
+_PAUSES = (0, 0.1, 0.5, 2)
+#: Quoted texts and comments, or a named parameter outside of them.
+_NAMED = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]|--[^\n]*|/\*.*?\*/|(?<!\w)[:@$](\w+)""", re.DOTALL)
+
+
+class Warning(Exception):
+    """PEP 249 requires this class. It is never raised."""
+
+
+class Error(Exception):
+    """Any error of this module."""
+
+
+class InterfaceError(Error):
+    """The address is wrong, or a closed connection was used."""
+
+
+class DatabaseError(Error):
+    """Any error of a script."""
+
+
+class DataError(DatabaseError):
+    """A value or a result is too large."""
+
+
+class OperationalError(DatabaseError):
+    """The cluster is unavailable, refuses the token, or has no such segment."""
+
+
+class IntegrityError(DatabaseError):
+    """A constraint does not hold."""
+
+
+class InternalError(DatabaseError):
+    """The segment is damaged, or the script crashed SQLite."""
+
+
+class ProgrammingError(DatabaseError):
+    """SQLite refuses the script or its parameters."""
+
+
+class NotSupportedError(DatabaseError):
+    """A committed script cannot be rolled back."""
+
+
+_ERRORS = {400: ProgrammingError, 409: IntegrityError, 413: DataError, 500: InternalError}
+
+Date, Time, Timestamp, Binary = datetime.date, datetime.time, datetime.datetime, bytes
+DateFromTicks, TimestampFromTicks = Date.fromtimestamp, Timestamp.fromtimestamp
+#: In SQLite values have types, not columns. So `Cursor.description` has the type of a column's first value.
+STRING, BINARY, NUMBER, DATETIME, ROWID = "STRING", "BINARY", "NUMBER", "DATETIME", "ROWID"
+_TYPES = {str: STRING, bytes: BINARY, int: NUMBER, float: NUMBER}
+
+
+def TimeFromTicks(ticks: float) -> datetime.time:
+    """The local time of day at so many seconds after 1970."""
+    return TimestampFromTicks(ticks).time()
+
+
+class Connection:
+    """One segment, or all whose ids match. `schema` creates a missing segment."""
+
+    def __init__(
+        self,
+        url: str = "http://localhost:8080",
+        segment: str | None = None,
+        *,
+        match: str | None = None,
+        schema: str | None = None,
+        token: str | None = None,
+        cafile: str | None = None,
+        timeout: float = 660,
+    ) -> None:
+        if (segment is None) == (match is None):
+            raise InterfaceError("give either a segment or match=REGEX")
+        address = urllib.parse.urlsplit(url if "://" in url else f"http://{url}")
+        self._http: http.client.HTTPConnection
+        if address.scheme == "https":
+            context = ssl.create_default_context(cafile=cafile)
+            self._http = http.client.HTTPSConnection(address.netloc, timeout=timeout, context=context)
+        elif address.scheme == "http":
+            self._http = http.client.HTTPConnection(address.netloc, timeout=timeout)
+        else:
+            raise InterfaceError(f"{url} is no HTTP address; use http://HOST:PORT")
+        options = {"schema": schema} if match is None else {"match": match, "strict": ""}
+        query = "&".join(f"{name}={_escaped(value)}" for name, value in options.items() if value is not None)
+        self._path = f"{address.path.rstrip('/')}/sql/{_escaped(segment or '')}?{query}"
+        token = token or os.environ.get("TAKO_TOKEN")
+        self._headers = {"Authorization": f"Bearer {token.strip()}"} if token else {}
+        self._has_written = False
+        self._is_closed = False
+
+    def cursor(self) -> Cursor:
+        """A new cursor."""
+        self._check_open()
+        return Cursor(self)
+
+    def execute(self, sql: str, parameters: Parameters = (), *, reduce: str | None = None) -> Cursor:
+        """Runs a script with a new cursor."""
+        return self.cursor().execute(sql, parameters, reduce=reduce)
+
+    def commit(self) -> None:
+        """Sends nothing, because each script is committed already."""
+        self._check_open()
+        self._has_written = False
+
+    def rollback(self) -> None:
+        """Fails if rows were changed since the last `commit`, because they stay changed."""
+        has_written, self._has_written = self._has_written, False
+        if has_written:
+            raise NotSupportedError("the changes are committed already; send a transaction as one script")
+
+    def close(self) -> None:
+        """Closes the connection for good."""
+        self._is_closed = True
+        self._http.close()
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise InterfaceError("the connection is closed")
+
+    def _run(self, script: dict[str, Any]) -> dict[str, Any]:
+        """Sends a script until it is answered. Its key lets it run only once."""
+        self._check_open()
+        body = json.dumps(script).encode()
+        headers = {"Content-Type": "application/json", "Idempotency-Key": uuid.uuid4().hex, **self._headers}
+        doubt = ""
+        for pause in (0, *_PAUSES):
+            time.sleep(pause)
+            try:
+                self._http.request("POST", self._path, body, headers)
+                response = self._http.getresponse()
+                status, text = response.status, response.read()
+            except (OSError, http.client.HTTPException) as error:
+                self._http.close()
+                reason = f"no whole answer from {self._http.host}:{self._http.port}: {error!r}"
+                is_unknown = not isinstance(error, ConnectionRefusedError)
+            else:
+                try:
+                    answer: dict[str, Any] = json.loads(text or b"{}")
+                except ValueError:
+                    status, answer = 502, {"detail": f"outcome unknown: the answer ({status}) is not Tako's"}
+                if status == 200:
+                    self._has_written |= answer.get("changes", 0) > 0
+                    return answer
+                reason = answer.get("detail", f"status {status}")
+                if status not in (429, 502, 503):
+                    raise _ERRORS.get(status, OperationalError)(reason)
+                is_unknown = "outcome unknown" in reason
+            if is_unknown:
+                doubt = "; if the script writes, it may have been committed"
+        raise OperationalError(reason + doubt)
+
+
+connect = Connection
+
+
+class Cursor:
+    """Runs scripts, and holds all rows of the last one."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.arraysize = 1
+        self.description: list[Row] | None = None
+        self.rowcount = -1
+        self.lastrowid: int | None = None
+        self._rows: Iterator[Row] = iter(())
+        self._is_closed = False
+
+    def execute(self, sql: str, parameters: Parameters = (), *, reduce: str | None = None) -> Cursor:
+        """Runs one or more statements. On many segments, `reduce` then runs on the table `results`."""
+        if self._is_closed:
+            raise InterfaceError("the cursor is closed")
+        self.description, self.rowcount = None, -1
+        script: dict[str, Any] = {"sql": sql} if reduce is None else {"sql": sql, "reduce": reduce}
+        if isinstance(parameters, Mapping):
+            script["params"] = {name: _encoded(value) for name, value in parameters.items()}
+        else:
+            script["params"] = [_encoded(value) for value in parameters]
+        answer = self.connection._run(script)
+        rows = [tuple(map(_decoded, row)) for row in answer.get("rows", ())]
+        if "columns" in answer:
+            self.description = [
+                (name, _TYPES.get(type(rows[0][at])) if rows else None, None, None, None, None, None)
+                for at, name in enumerate(answer["columns"])
+            ]
+        self.rowcount = answer.get("changes") or len(rows)
+        self.lastrowid = answer.get("last_insert_rowid")
+        self._rows = iter(rows)
+        return self
+
+    def executemany(self, sql: str, all_parameters: Iterable[Parameters]) -> Cursor:
+        """Runs a statement for each set of parameters, all in one transaction."""
+        names = [name for name in _NAMED.findall(sql) if name]
+        try:
+            rows = [[row[name] for name in names] if isinstance(row, Mapping) else row for row in all_parameters]
+        except KeyError as name:
+            raise ProgrammingError(f"the parameter {name} has no value") from None
+        if len({len(row) for row in rows}) > 1:
+            raise ProgrammingError("the rows have different numbers of parameters")
+        numbered = _NAMED.sub(lambda found: "?" if found[1] else found[0], sql)
+        return self.execute("\n;".join([numbered] * len(rows)), [value for row in rows for value in row])
+
+    def __iter__(self) -> Iterator[Row]:
+        if self.description is None:
+            raise ProgrammingError("there are no rows to fetch; execute a query first")
+        return self._rows
+
+    def fetchone(self) -> Row | None:
+        """The next row, or None after the last."""
+        return next(iter(self), None)
+
+    def fetchmany(self, size: int | None = None) -> list[Row]:
+        """The next rows, by default `arraysize` of them."""
+        return list(itertools.islice(self, self.arraysize if size is None else size))
+
+    def fetchall(self) -> list[Row]:
+        """All remaining rows."""
+        return list(self)
+
+    def setinputsizes(self, sizes: Any) -> None:
+        """Does nothing, as PEP 249 allows."""
+
+    def setoutputsize(self, size: int, column: int | None = None) -> None:
+        """Does nothing, as PEP 249 allows."""
+
+    def close(self) -> None:
+        """Drops the remaining rows."""
+        self._is_closed, self.description, self._rows = True, None, iter(())
+
+
+def _escaped(text: str) -> str:
+    return urllib.parse.quote(text, safe="")
+
+
+def _encoded(value: Any) -> Any:
+    """A parameter as JSON. Dates become ISO 8601, and NaN becomes NULL, as in SQLite."""
+    if value is None or isinstance(value, str):
+        return value
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return {"base64": base64.b64encode(value).decode()}
+    if isinstance(value, (datetime.date, datetime.time, decimal.Decimal, uuid.UUID)):
+        return str(value)
+    if isinstance(value, numbers.Integral):
+        if not -(2**63) <= int(value) < 2**63:
+            raise DataError(f"{value} does not fit 64 bits; pass it as text")
+        return int(value)
+    if isinstance(value, numbers.Real):
+        if math.isinf(value):
+            raise DataError("a parameter is infinite; write 9e999 in the script")
+        return None if math.isnan(value) else float(value)
+    raise ProgrammingError(f"a parameter is a {type(value).__name__}; pass a number, text, bytes or a date")
+
+
+def _decoded(value: Any) -> Any:
+    return base64.b64decode(value["base64"]) if isinstance(value, dict) else value

@@ -1,0 +1,132 @@
+//! Runs several scripts for one order, so that they share one exchange with the other process.
+//!
+//! A batch ends early if it grows too large or takes too long. It always has a result for its first script.
+
+use std::{
+    io::{self, Write},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+
+use super::{BatchEnd, Kind, Queried, put_pages, write_frame};
+use crate::{Limits, Script, ScriptError, Session, packed::take_packed};
+
+/// Bytes of changed pages and rows from which on the other scripts wait for the next commit.
+const COMMIT_BYTES: usize = 16 << 20;
+
+/// The bounds of a short script. Beyond them, it must run where it delays no others.
+#[derive(Clone, Copy)]
+struct Short {
+    millis: u64,
+    /// Length of its rows.
+    bytes: usize,
+}
+
+const SHORT_READ: Short = Short { millis: 20, bytes: 64 << 10 };
+const SHORT_MAP: Short = Short { millis: 200, bytes: 1 << 20 };
+/// The rows of a script that writes wait until the change is durable. So no such script may have more.
+const SHORT_WRITE: Short = Short { millis: 200, bytes: 16 << 20 };
+
+/// The results of an order's scripts.
+pub(super) struct Batch {
+    /// `None` if time does not make a script long.
+    begun: Option<Instant>,
+    rows: Vec<u8>,
+    changes: Bytes,
+    end: BatchEnd,
+}
+
+impl Batch {
+    pub(super) fn new(is_timed: bool) -> Self {
+        let begun = is_timed.then(Instant::now);
+        Self { begun, rows: Vec::new(), changes: Bytes::new(), end: BatchEnd::default() }
+    }
+
+    /// Runs all scripts, which only read.
+    pub(super) fn read(&mut self, session: &mut Result<Session, ScriptError>, all: Vec<Script>) {
+        for script in all {
+            self.run(session, Script { is_read_only: true, ..script }, SHORT_READ);
+        }
+    }
+
+    /// Runs one script on each of the databases.
+    pub(super) fn map(
+        &mut self,
+        script: &Script,
+        limits: Limits,
+        mut all: Bytes,
+    ) -> io::Result<()> {
+        while !all.is_empty() {
+            let mut session = Session::open_to_read(take_packed(&mut all, &limits)?, limits);
+            self.run(&mut session, Script { is_read_only: true, ..script.clone() }, SHORT_MAP);
+            if SHORT_MAP.bytes < self.rows.len() || self.is_late(SHORT_MAP) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs scripts that may write, up to the first long one.
+    pub(super) fn write(&mut self, session: &mut Result<Session, ScriptError>, all: Vec<Script>) {
+        for script in all {
+            self.run(session, script, SHORT_WRITE);
+            let changed = session.as_ref().map_or(0, |it| it.database().lock().changed_bytes());
+            let is_long = self.end.results.last() == Some(&Queried::Long);
+            if is_long || COMMIT_BYTES < changed + self.rows.len() || self.is_late(SHORT_WRITE) {
+                break;
+            }
+        }
+        if let Ok(session) = session {
+            let mut database = session.database().lock();
+            self.changes = put_pages(&database.take_changes());
+            (self.end.page_bytes, self.end.count) = (database.page_bytes(), database.count());
+        }
+    }
+
+    /// Sends the rows of all scripts, the changed pages, and the results.
+    pub(super) fn send(self, output: &mut impl Write) -> io::Result<()> {
+        write_frame(output, Kind::Rows, &self.rows)?;
+        write_frame(output, Kind::Pages, &self.changes)?;
+        write_frame(output, Kind::Json, &serde_json::to_vec(&self.end)?)
+    }
+
+    fn is_late(&self, short: Short) -> bool {
+        self.begun.is_some_and(|begun| Duration::from_millis(short.millis) < begun.elapsed())
+    }
+
+    fn run(
+        &mut self,
+        session: &mut Result<Session, ScriptError>,
+        mut script: Script,
+        short: Short,
+    ) {
+        let session = match session {
+            Ok(session) => session,
+            Err(error) => return self.end.results.push(Queried::Failed(error.clone())),
+        };
+        let is_shortened = self.begun.is_some() && short.millis < script.time_millis;
+        if is_shortened {
+            script.time_millis = short.millis;
+        }
+        let (before, mut is_full) = (self.rows.len(), false);
+        let result = session.run(&script, &mut |piece| {
+            is_full |= short.bytes < self.rows.len() - before + piece.len();
+            if is_full {
+                let text = "the result of a script that writes has at most 16 MiB";
+                return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+            }
+            self.rows.extend_from_slice(piece);
+            Ok(())
+        });
+        if result.is_err() {
+            self.rows.truncate(before);
+        }
+        self.end.results.push(match result {
+            Ok(_) => Queried::Rows(self.rows.len() - before),
+            Err(ScriptError::Time(_)) if is_shortened => Queried::Long,
+            Err(_) if is_full && script.is_read_only => Queried::Long,
+            Err(error) => Queried::Failed(error),
+        });
+    }
+}

@@ -1,0 +1,77 @@
+"""Uses segments through the DB-API, pandas and SQLAlchemy. The argument is the HTTP port of a cluster."""
+
+import datetime
+import sys
+import unittest
+import warnings
+
+import pandas
+import sqlalchemy
+import tako_sql
+from sqlalchemy import orm
+
+ADDRESS = f"127.0.0.1:{sys.argv.pop(1)}"
+# The package runs from its folder, so its entry point is not installed.
+sqlalchemy.dialects.registry.register("tako", "tako_sql.dialect", "TakoDialect")
+
+
+class Segments(unittest.TestCase):
+    def test_values_come_back_as_they_were(self):
+        connection = tako_sql.connect(ADDRESS, "Types 100%/ü+")
+        connection.execute("CREATE TABLE t (x)")
+        values = [None, -(2**63), 0.1 + 0.2, 1.0715660391465826e-75, 2.0, "", "'; --\n蛸", b"\0\xff"]
+        cursor = connection.cursor().executemany("INSERT INTO t VALUES (:x) -- :y", [{"x": x} for x in values])
+        self.assertEqual((cursor.rowcount, cursor.lastrowid), (8, 8))
+        cursor.execute("SELECT x FROM t")
+        rows = [cursor.fetchone(), *cursor.fetchmany(2), *cursor.fetchall()]
+        self.assertEqual(repr([x for (x,) in rows]), repr(values))
+        self.assertIsNone(cursor.fetchone())
+
+    def test_errors_have_their_classes_and_leave_nothing(self):
+        connection = tako_sql.connect(ADDRESS, "errors")
+        self.assertRaises(tako_sql.OperationalError, connection.execute, "SELECT 1")
+        cursor = connection.execute("CREATE TABLE t (x UNIQUE)")
+        self.assertRaises(tako_sql.ProgrammingError, cursor.execute, "SELEC")
+        self.assertRaises(tako_sql.IntegrityError, cursor.executemany, "INSERT INTO t VALUES (?)", [[1], [1]])
+        self.assertEqual(cursor.execute("SELECT * FROM t").fetchall(), [])
+        cursor.execute("INSERT INTO t VALUES (?)", [datetime.date(2026, 1, 2)])
+        self.assertRaises(tako_sql.NotSupportedError, connection.rollback)
+        connection.close()
+        self.assertRaises(tako_sql.InterfaceError, cursor.execute, "SELECT 1")
+
+    def test_pandas_writes_and_reads_one_segment_and_reads_many(self):
+        frame = pandas.DataFrame({"title": ["Dune", "Emma"], "price": [9.5, None], "sold": [3, 4]})
+        for name in ("frame-1", "frame-2"):
+            engine = sqlalchemy.create_engine(f"tako://{ADDRESS}/{name}?schema=default")
+            frame.to_sql("books", engine, index=False)
+            pandas.testing.assert_frame_equal(pandas.read_sql("books", engine), frame)
+        many = tako_sql.connect(ADDRESS, match=r"^frame-\d+")
+        with warnings.catch_warnings(action="ignore"):
+            self.assertEqual(pandas.read_sql("SELECT sold FROM books", many).sold.sum(), 14)
+        engine = sqlalchemy.create_engine(f"tako://{ADDRESS}?match=^frame-")
+        self.assertEqual(pandas.read_sql_query("SELECT sold FROM books", engine).segment.nunique(), 2)
+        total = many.execute("SELECT sold FROM books", reduce="SELECT sum(sold) FROM results")
+        self.assertEqual(total.fetchall(), [(14,)])
+
+    def test_sqlalchemy_reflects_tables_and_maps_objects(self):
+        class Base(orm.DeclarativeBase):
+            pass
+
+        class Book(Base):
+            __tablename__ = "books"
+            id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+            printed: orm.Mapped[datetime.date] = orm.mapped_column(index=True)
+
+        engine = sqlalchemy.create_engine(f"tako://{ADDRESS}/orm/A?schema=default")
+        Base.metadata.create_all(engine)
+        with orm.Session(engine) as session:
+            session.add_all([Book(printed=datetime.date(year, 8, 1)) for year in (1965, 1815)])
+            session.commit()
+            oldest = session.scalars(sqlalchemy.select(Book).order_by(Book.printed).limit(1)).one()
+            self.assertEqual((oldest.id, oldest.printed.year), (2, 1815))
+        found = sqlalchemy.MetaData()
+        found.reflect(engine)
+        self.assertEqual({name: len(table.indexes) for name, table in found.tables.items()}, {"books": 1})
+
+
+unittest.main()
