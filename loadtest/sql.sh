@@ -82,9 +82,18 @@ local function random(length)
     return table.concat(parts)
 end
 math.randomseed(os.time())
-function request()
+-- The client shares the cores. So all but the key is prepared.
+local requests = {}
+function init()
     local script = '{"sql": "INSERT INTO t VALUES (?, ?)", "params": ["%s", "%s"]}'
-    return wrk.format("POST", nil, nil, script:format(random(32), random(half) .. ("x"):rep(half)))
+    for at = 1, 4096 do
+        local body = script:format(("K"):rep(32), random(half) .. ("x"):rep(half))
+        requests[at] = wrk.format("POST", nil, nil, body):gsub(("K"):rep(32), ("%%08x"):rep(4))
+    end
+end
+function request()
+    local draw, most = math.random, 0xffffffff
+    return requests[draw(4096)]:format(draw(most), draw(most), draw(most), draw(most))
 end
 function done(summary, latency)
     print(("%d %.2f"):format(summary.requests - summary.errors.status, latency:percentile(50) / 1000))

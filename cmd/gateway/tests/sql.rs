@@ -163,6 +163,36 @@ async fn pages_move_to_parts_and_the_database_stays_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn small_changes_all_over_a_database_are_in_every_copy_of_it() {
+    let place = Place::one().await;
+    let fill = "WITH RECURSIVE c(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM c WHERE n < 59) \
+        INSERT INTO t SELECT n, 2, randomblob(900) FROM c";
+    ok(
+        &place,
+        "s",
+        &format!("CREATE TABLE t (id INTEGER PRIMARY KEY, n, x); CREATE INDEX i ON t (n); {fill}"),
+    )
+    .await;
+    let all = "SELECT id, n, hex(x), (SELECT * FROM pragma_integrity_check) FROM t";
+    for n in 0..300 {
+        let rest = if n % 9 == 0 { ", x = randomblob(900)" } else { "" };
+        ok(
+            &place,
+            "s",
+            &format!("UPDATE t SET n = {}{rest} WHERE id % 23 = {}", 2 + n % 99, n * 7 % 23),
+        )
+        .await;
+        if n % 25 == 0 {
+            // The writer's SQLite has the pages themselves. The file is put together from runs and patches.
+            let written = ok(&place, "s", &format!("DELETE FROM t WHERE 0; {all}")).await;
+            let file = place.get("/segments/s").await;
+            assert_eq!(place.put("/segments/copy", &file.body).await.status, 200, "{n}");
+            assert!(ok(&place, "copy", all).await == written, "after {n} changes");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_scrub_deletes_old_parts_that_nothing_names_and_no_others() {
     let place = Place::one().await;
     ok(&place, "s", "CREATE TABLE t (id INTEGER PRIMARY KEY, x BLOB)").await;

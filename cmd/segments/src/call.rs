@@ -21,8 +21,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Answer, Rows, SegmentError, SegmentId, Segments, deadline, image::Image, many::PartitionTask,
-    pool::check_millis,
+    Answer, Rows, SegmentError, SegmentId, Segments, deadline, detach, image::Image,
+    many::PartitionTask, pool::check_millis,
 };
 
 /// Time that the upload of a file may take.
@@ -77,10 +77,10 @@ struct Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if let (Some(number), Ok(runtime)) = (self.number, tokio::runtime::Handle::try_current()) {
+        if let (Some(number), Ok(_)) = (self.number, tokio::runtime::Handle::try_current()) {
             let (client, node) = (self.client.clone(), self.node.clone());
             // If this fails, the script ends at its time limit.
-            runtime.spawn(async move { send_task(&client, &node, Task::Cancel(number)).await });
+            detach(async move { drop(send_task(&client, &node, Task::Cancel(number)).await) });
         }
     }
 }
@@ -268,7 +268,7 @@ impl Segments {
         let (sender, rest) = mpsc::channel(1);
         let script = Script { time_millis: call.script.time_millis, ..Script::default() };
         let call = Call { script, cursor: Some(cursor), ..call };
-        tokio::spawn(async move {
+        detach(async move {
             let fetched = tokio::select! {
                 biased;
                 () = sender.closed() => return,
@@ -298,7 +298,7 @@ impl Segments {
         }
         self.cursors.lock().insert(cursor, (rest, Instant::now() + life));
         let this = self.clone();
-        tokio::spawn(async move {
+        detach(async move {
             sleep(life).await;
             this.cursors.lock().retain(|_, (_, until)| Instant::now() < *until);
         });

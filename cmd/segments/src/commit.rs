@@ -27,8 +27,8 @@ use tokio::{
 use crate::{
     Answer, Rows, SegmentError, SegmentId, Segments, TRIES,
     collect::is_usable,
-    deadline,
-    head::{apply, sign},
+    deadline, detach,
+    head::{Committed, apply, sign},
     image::Image,
     load, off_the_runtime,
     parts::{self, write},
@@ -42,7 +42,9 @@ const WAITING_MAX: usize = 1_024;
 /// Most scripts of one commit.
 const BATCH_MAX: usize = 64;
 /// From this number of changed pages on, another thread compresses them.
-const APPLIED_AT_ONCE: usize = 64;
+const APPLIED_AT_ONCE: usize = 128;
+/// A commit leaves up to this many times `head_bytes` in the head. The next one moves them while SQLite runs.
+const HEAD_SLACK: usize = 4;
 /// Pause before the next try to find out if a commit is in.
 pub(crate) const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 /// Bytes of SQL from which on the other scripts wait for the next commit.
@@ -61,6 +63,15 @@ pub(crate) struct Base {
     /// `None` if there is no segment yet.
     pub(crate) version: Option<Version>,
     pub(crate) head: SegmentHead,
+    pub(crate) committed: Committed,
+}
+
+impl Base {
+    /// The version that a majority holds.
+    pub(crate) async fn load(client: &QuorumClient, id: &SegmentId) -> Result<Self, SegmentError> {
+        let (version, head) = load(client, id).await?;
+        Ok(Self { version, head, committed: Committed::default() })
+    }
 }
 
 /// The end of a batch.
@@ -98,7 +109,7 @@ impl Segments {
         let writer = writer.unwrap_or_else(|| {
             let (writer, jobs) = mpsc::channel(WAITING_MAX);
             writers.insert(id.clone(), writer.clone());
-            tokio::spawn(self.clone().write_segment(client.clone(), id.clone(), jobs));
+            detach(self.clone().write_segment(client.clone(), id.clone(), jobs));
             writer
         });
         writer.try_send(job).map_err(|_| {
@@ -193,12 +204,9 @@ impl Segments {
         let Some(pool) = &self.pool else {
             return Err(SegmentError::Unavailable("this process runs no SQL".into()));
         };
-        let Base { version, mut head } = match base.take() {
+        let Base { version, mut head, mut committed } = match base.take() {
             Some(base) => base,
-            None => {
-                let (version, head) = load(client, id).await?;
-                Base { version, head }
-            }
+            None => Base::load(client, id).await?,
         };
         let lane = jobs.first().map_or(Lane::Short, |job| job.lane);
         let is_long = lane == Lane::Long;
@@ -221,41 +229,49 @@ impl Segments {
             lease = take_lease().await;
             lease.open_to_write(id, version, image).await?;
         }
-        // The first round of the write runs while SQLite does.
+        // The first round of the write runs while SQLite does, and a full head is emptied.
         let prepare = async {
             if is_long { None } else { client.prepare_change(&key, deadline(client)).await }
         };
         // A script can make a segment that has no page yet.
         let makes_it = version.is_none() && jobs.first().is_some_and(|job| job.script.is_first);
-        let run = run_all(&mut lease, id, version.is_some(), jobs, results);
-        let (ran, prepared) = tokio::join!(run, prepare);
-        if is_long {
-            lease.close(id).await;
-        }
-        let Some(Ran { mut changes, page_bytes, count, .. }) = ran else {
-            return Ok(Outcome::Done(None));
+        let run = async {
+            let ran = run_all(&mut lease, id, version.is_some(), jobs, results).await;
+            if is_long {
+                lease.close(id).await;
+            }
+            // Others may use the process while the replicas answer.
+            drop(lease);
+            ran
         };
+        let runs_before = head.parts.len();
+        let spill = runs::spill(client, id, &mut head, &self.sizes);
+        let (ran, prepared, spilled) = tokio::join!(biased; run, prepare, spill);
+        spilled?;
+        let Ran { mut changes, page_bytes, count, .. } = ran;
         let is_new = makes_it && results.first().is_some_and(Result::is_ok);
-        // Others may use the process while the replicas answer.
-        drop(lease);
-        if changes.is_empty() && !is_new {
+        if changes.is_empty() && !is_new && head.parts.len() == runs_before {
             let (now, _) = load(client, id).await?;
             if now != version {
                 return Ok(Outcome::Again);
             }
-            *base = Some(Base { version, head });
+            *base = Some(Base { version, head, committed });
             return Ok(Outcome::Done(version));
         }
         changes.retain(|number, _| *number <= count);
-        if changes.len() < APPLIED_AT_ONCE {
-            apply(&mut head, page_bytes, count, &changes)?;
-        } else {
-            head = off_the_runtime(move || {
-                apply(&mut head, page_bytes, count, &changes).map(|()| head)
+        if APPLIED_AT_ONCE <= changes.len() {
+            (head, committed) = off_the_runtime(move || {
+                apply(&mut head, &mut committed, page_bytes, count, changes)
+                    .map(|()| (head, committed))
             })
             .await??;
+        } else if !changes.is_empty() {
+            apply(&mut head, &mut committed, page_bytes, count, changes)?;
         }
-        runs::spill(client, id, &mut head, &self.sizes).await?;
+        let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
+        if longest.min(HEAD_SLACK * self.sizes.head_bytes) < runs::head_bytes(&head) {
+            runs::spill(client, id, &mut head, &self.sizes).await?;
+        }
         // Without a head, a scrub that deletes the new parts has nothing to make this commit fail.
         let now = client.clock().now_micros();
         if version.is_none() && !head.parts.iter().all(|part| is_usable(part, now, &self.sizes)) {
@@ -287,7 +303,7 @@ impl Segments {
         match written? {
             None => Ok(Outcome::Again),
             Some(version) => {
-                *base = Some(Base { version: Some(version), head });
+                *base = Some(Base { version: Some(version), head, committed });
                 Ok(Outcome::Done(Some(version)))
             }
         }
@@ -330,19 +346,19 @@ impl Segments {
     }
 }
 
-/// Runs the first scripts, and adds their results. Returns `None` if there is none. Then the first script was
-/// answered with an error, or runs alone next.
+/// Runs the first scripts, and adds their results. If there is none, the first script was answered with an
+/// error, or runs alone next.
 async fn run_all(
     lease: &mut Lease,
     id: &SegmentId,
     exists: bool,
     jobs: &mut Vec<Job>,
     results: &mut Vec<Result<Bytes, SegmentError>>,
-) -> Option<Ran> {
-    let first = jobs.first()?;
+) -> Ran {
+    let Some(first) = jobs.first() else { return Ran::default() };
     if first.script.is_first && exists {
         results.push(Ok(Bytes::new()));
-        return Some(Ran::default());
+        return Ran::default();
     }
     let (lane, mut bytes) = (first.lane, 0);
     let shares = |job: &&Job| {
@@ -354,7 +370,7 @@ async fn run_all(
     let written = tokio::select! {
         biased;
         written = lease.write(id, scripts, lane) => written,
-        () = jobs[0].answer.closed(), if lane == Lane::Long => return None,
+        () = jobs[0].answer.closed(), if lane == Lane::Long => return Ran::default(),
     };
     match written {
         Ok(mut ran) => {
@@ -364,7 +380,7 @@ async fn run_all(
                     None => job.lane = Lane::Long,
                 }
             }
-            (!results.is_empty()).then_some(ran)
+            ran
         }
         Err(error) => {
             let is_late = matches!(error, SegmentError::Script(ScriptError::Time(_)));
@@ -374,7 +390,7 @@ async fn run_all(
                 // Alone, only the script that caused it fails.
                 jobs[..count].iter_mut().for_each(|job| job.lane = Lane::Long);
             }
-            None
+            Ran::default()
         }
     }
 }

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tako_flatbuf::SegmentHead;
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{Page, Pages, ScriptError, is_inner, page_of_file};
+use tako_sqlite::{Page, Pages, ScriptError, is_inner, is_patch, overlay, page_of_file};
 use tako_types::limits::SEGMENT_BYTES_MAX;
 
 use crate::{
@@ -56,6 +56,8 @@ struct FarParts {
     parts: Vec<u64>,
     /// For each page, the place of its part in `parts` plus one; 0 for a page that is in memory, or nowhere.
     places: Vec<u32>,
+    /// Patches of far pages, from newer runs.
+    patches: Packed,
     recent: Mutex<VecDeque<(u32, PartPages)>>,
 }
 
@@ -98,7 +100,7 @@ impl Image {
                 }
             })
         });
-        let (mut far, mut places) = (Vec::new(), Vec::new());
+        let (mut far, mut places, mut patches) = (Vec::new(), Vec::new(), Packed::new());
         // From the oldest to the newest, so that newer pages take the place of older ones.
         for run in join_all(read).await {
             let Some((near, parts)) = run? else { return Ok(None) };
@@ -110,27 +112,34 @@ impl Image {
                 let place = u32::try_from(far.len()).unwrap_or(u32::MAX);
                 for number in numbers.into_iter().filter(|number| *number <= head.page_count) {
                     image.pages.remove(&number);
+                    patches.remove(&number);
                     places[number as usize] = place;
                 }
             }
-            image.put(near, &mut places);
+            image.put(near, &mut places, &mut patches);
         }
-        image.put(head.pages.clone(), &mut places);
+        image.put(head.pages.clone(), &mut places, &mut patches);
         if !far.is_empty() {
             let (client, id, recent) = (client.clone(), id.clone(), Mutex::default());
-            let far = FarParts { client, id, parts: far, places, recent };
+            let far = FarParts { client, id, parts: far, places, patches, recent };
             image.far = Some(Arc::new(Far::Parts(far)));
         }
         Ok(Some(image))
     }
 
     /// Puts newer pages into memory.
-    fn put(&mut self, pages: Vec<(u32, Bytes)>, places: &mut [u32]) {
+    fn put(&mut self, pages: Vec<(u32, Bytes)>, places: &mut [u32], patches: &mut Packed) {
         for (number, page) in pages.into_iter().filter(|(number, _)| *number <= self.count) {
-            if let Some(place) = places.get_mut(number as usize) {
-                *place = 0;
+            let mut pages = &mut self.pages;
+            if let Some(place) = places.get_mut(number as usize).filter(|place| **place != 0) {
+                if is_patch(&page) {
+                    pages = patches;
+                } else {
+                    *place = 0;
+                    patches.remove(&number);
+                }
             }
-            self.pages.insert(number, page);
+            pages.entry(number).and_modify(|older| *older = overlay(older, &page)).or_insert(page);
         }
     }
 
@@ -157,11 +166,21 @@ impl Image {
 
     /// The image with all its pages in memory.
     pub(crate) async fn load(mut self) -> Result<Self, SegmentError> {
-        let numbers = self.far_numbers();
-        let pages = self.packed(&numbers).await?;
+        let pages = self.packed_by_parts(self.far_numbers()).await?;
         self.pages.extend(pages);
         self.far = None;
         Ok(self)
+    }
+
+    /// [`Self::packed`] in an order that reads each part once.
+    pub(crate) async fn packed_by_parts(
+        &self,
+        mut numbers: Vec<u32>,
+    ) -> Result<Vec<(u32, Bytes)>, SegmentError> {
+        if let Some(Far::Parts(far)) = self.far.as_deref() {
+            numbers.sort_unstable_by_key(|number| far.place(*number));
+        }
+        self.packed(&numbers).await
     }
 
     /// Pages as they are stored. Those that nobody has written are left out.
@@ -328,9 +347,15 @@ impl FarParts {
         }
         let part = self.parts[place as usize - 1];
         let pages = parts::read_pages(&self.client, &self.id, part).await?;
-        let pages = Arc::new(pages.ok_or_else(|| {
+        let mut pages = pages.ok_or_else(|| {
             SegmentError::Unavailable("the segment was changed meanwhile; retry".into())
-        })?);
+        })?;
+        for (number, page) in &mut pages {
+            if let Some(patch) = self.patches.get(number) {
+                *page = overlay(page, patch);
+            }
+        }
+        let pages = Arc::new(pages);
         let mut recent = self.recent.lock();
         recent.push_back((place, pages.clone()));
         if RECENT < recent.len() {

@@ -49,13 +49,14 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tako_flatbuf::{ChangeOutcome, Condition, Record, SegmentHead};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{page_bytes_of, skip_comments, split, split_file};
 use tako_types::{Version, limits::SEGMENT_BYTES_MAX};
 use tokio::{
-    sync::{Semaphore, mpsc},
+    sync::{Semaphore, mpsc, oneshot},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
@@ -65,6 +66,7 @@ use self::{
     call::Rest,
     collect::{Named, is_usable},
     commit::Job,
+    head::Committed,
     image::Image,
     pool::Pool,
     read::ReadJob,
@@ -278,7 +280,7 @@ impl Segments {
             head = off_the_runtime(move || {
                 let (page_bytes, pages) = split_file(&bytes).map_err(SegmentError::Invalid)?;
                 let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
-                head::apply(&mut head, page_bytes, count, &pages)?;
+                head::apply(&mut head, &mut Committed::default(), page_bytes, count, pages)?;
                 Ok::<_, SegmentError>(head)
             })
             .await??;
@@ -296,7 +298,7 @@ impl Segments {
             }
             head.page_bytes = u32::try_from(size).unwrap_or_default();
             head.page_count = image.count;
-            head.parts = vec![runs::write_run(client, id, &image, &self.sizes).await?];
+            head.parts = vec![runs::write_run(client, id, image, &[], &self.sizes).await?];
         }
         let made = head.parts.clone();
         let replaced = async {
@@ -450,6 +452,14 @@ fn unchanged(version: Option<Version>) -> Condition {
 async fn off_the_runtime<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, SegmentError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| SegmentError::Unavailable(error.to_string()))
+    let (sender, result) = oneshot::channel();
+    // One type of task for all work, because each type compiles much of the runtime again.
+    let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(work())));
+    let ended = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string());
+    ended.and(result.await.map_err(|error| error.to_string())).map_err(SegmentError::Unavailable)
+}
+
+/// Starts a task that ends by itself. All such tasks have one type, as in [`off_the_runtime`].
+fn detach(task: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(task.boxed());
 }

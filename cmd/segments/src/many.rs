@@ -36,7 +36,7 @@ use self::{
 };
 pub use self::{overview::Overview, partition::literal_prefix};
 use crate::{
-    RowSender, Rows, SegmentError, SegmentId, Segments, call::Task, deadline, read::begin,
+    RowSender, Rows, SegmentError, SegmentId, Segments, call::Task, deadline, detach, read::begin,
 };
 
 /// Most partitions that one request works on at once.
@@ -128,7 +128,7 @@ impl Segments {
         let shows_progress = query.script.format == Format::Stream;
         let (sender, mut rows) = mpsc::channel(2);
         let (this, client) = (self.clone(), client.clone());
-        tokio::spawn(async move {
+        detach(async move {
             let begun = Instant::now();
             let ran = tokio::select! {
                 biased;

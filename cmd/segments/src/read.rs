@@ -17,7 +17,7 @@ use tako_types::Version;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    Answer, Rows, SegmentError, SegmentId, Segments, load,
+    Answer, Rows, SegmentError, SegmentId, Segments, detach, load,
     pool::{Lane, Lease, Pool},
 };
 
@@ -50,7 +50,7 @@ impl Segments {
         };
         if is_first {
             // A task of its own, because the client that came first may leave.
-            tokio::spawn(self.clone().read_batch(client.clone(), id.clone()));
+            detach(self.clone().read_batch(client.clone(), id.clone()));
         }
         answered.await.unwrap_or_else(|_| Err(SegmentError::Unavailable("the read ended".into())))
     }
@@ -134,11 +134,7 @@ impl Segments {
                                 |rows| Answer { version: Some(version), rows: Rows::Whole(rows) };
                             let _ = job.answer.send(result.map(answer));
                         }
-                        None => drop(tokio::spawn(self.clone().read_alone(
-                            client.clone(),
-                            id.clone(),
-                            job,
-                        ))),
+                        None => detach(self.clone().read_alone(client.clone(), id.clone(), job)),
                     }
                 }
             }
@@ -150,7 +146,7 @@ impl Segments {
                     if is_alone {
                         let _ = job.answer.send(Err(error.clone()));
                     } else {
-                        tokio::spawn(self.clone().read_alone(client.clone(), id.clone(), job));
+                        detach(self.clone().read_alone(client.clone(), id.clone(), job));
                     }
                 }
             }

@@ -1,21 +1,26 @@
 //! Runs: the pages that became too many for a segment's head, from the newest to the oldest.
 //!
 //! ```text
-//! head: newest pages ─► run ─► run ─► …        the first copy of a page counts
+//! head: newest pages ─► run ─► run ─► …        the first whole copy of a page counts, with newer patches
 //!         └─ spill: too many bytes      └─ merge: runs of like size become one
 //! ```
 //! A short run is one part with all its pages. A long one has its pages in many parts, in the order of the B-trees,
 //! and an index that names them. So a reader needs only few parts of a large database.
+//!
+//! Invariant: only heads and short runs have patches. So a far page is whole in its part.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tako_flatbuf::{DroppedPart, SegmentHead, SegmentIndex, SegmentPart};
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{in_tree_order, is_inner};
+use tako_sqlite::{in_tree_order, is_inner, is_patch, overlay};
 
 use crate::{
     SegmentError, SegmentId,
+    head::{is_worn, pack},
     image::{Image, unpack_page},
     off_the_runtime,
     parts::{self, AT_ONCE, Packed},
@@ -25,7 +30,7 @@ use crate::{
 /// with short databases.
 #[derive(Debug, Clone, Copy)]
 pub struct Sizes {
-    /// Most bytes of the pages in a head. Each commit writes them again.
+    /// Bytes of the pages in a head from which they move to a run. Each commit writes them again.
     pub head_bytes: usize,
     /// Most bytes of a run that is one part.
     pub part_bytes: usize,
@@ -49,7 +54,7 @@ impl Default for Sizes {
             leaf_bytes: 256 << 10,
             runs: 8,
             dropped_micros: 600_000_000,
-            dropped_parts: 512,
+            dropped_parts: 128,
             orphan_micros: 86_400_000_000,
         }
     }
@@ -58,19 +63,23 @@ impl Default for Sizes {
 /// Most dropped parts that one task deletes.
 const DELETED_MAX: usize = 64;
 
+/// Bytes of the pages in a head.
+pub(crate) fn head_bytes(head: &SegmentHead) -> usize {
+    head.pages.iter().map(|(_, page)| page.len()).sum()
+}
+
 /// Moves the pages of the head to a new run, if they are too many.
 pub(crate) async fn spill(
-    client: &QuorumClient,
+    client: &Arc<QuorumClient>,
     id: &SegmentId,
     head: &mut SegmentHead,
     sizes: &Sizes,
 ) -> Result<(), SegmentError> {
-    let bytes: usize = head.pages.iter().map(|(_, page)| page.len()).sum();
-    if bytes <= sizes.head_bytes {
+    if head_bytes(head) <= sizes.head_bytes {
         return Ok(());
     }
     let pages = head.pages.iter().cloned().collect();
-    let made = write_run(client, id, &Image::new(head, pages), sizes).await?;
+    let made = write_run(client, id, Image::new(head, pages), &head.parts, sizes).await?;
     head.pages.clear();
     head.parts.insert(0, made);
     Ok(())
@@ -81,6 +90,8 @@ pub(crate) async fn spill(
 pub(crate) struct Merge {
     /// The runs, from the newest to the oldest.
     replaced: Vec<SegmentPart>,
+    /// The runs below them.
+    older: Vec<SegmentPart>,
     page_bytes: u32,
     page_count: u32,
 }
@@ -93,7 +104,12 @@ impl Merge {
         let count = merged(&head.parts[..free.unwrap_or(head.parts.len())], sizes.runs);
         let replaced = head.parts[..count].to_vec();
         let (page_bytes, page_count) = (head.page_bytes, head.page_count);
-        (0 < count).then_some(Self { replaced, page_bytes, page_count })
+        (0 < count).then_some(Self {
+            replaced,
+            older: head.parts[count..].to_vec(),
+            page_bytes,
+            page_count,
+        })
     }
 
     /// Bytes of the runs.
@@ -104,7 +120,7 @@ impl Merge {
     /// Writes the merged run. The head stays as it is.
     pub(crate) async fn run(
         &self,
-        client: &std::sync::Arc<QuorumClient>,
+        client: &Arc<QuorumClient>,
         id: &SegmentId,
         sizes: &Sizes,
     ) -> Result<SegmentPart, SegmentError> {
@@ -114,10 +130,7 @@ impl Merge {
             parts: self.replaced.clone(),
             ..SegmentHead::default()
         };
-        let image = Image::open(client, id, &head)
-            .await?
-            .ok_or_else(|| SegmentError::Unavailable("its parts were replaced meanwhile".into()))?;
-        write_run(client, id, &image, sizes).await
+        write_run(client, id, open(client, id, &head).await?, &self.older, sizes).await
     }
 
     /// Puts the merged run in the place of those that it replaces. Returns `false` if the head no longer has them.
@@ -161,22 +174,74 @@ fn merged(runs: &[SegmentPart], runs_max: usize) -> usize {
     runs.len()
 }
 
-/// Writes all pages of an image as a new run.
-pub(crate) async fn write_run(
-    client: &QuorumClient,
+async fn open(
+    client: &Arc<QuorumClient>,
     id: &SegmentId,
-    image: &Image,
+    head: &SegmentHead,
+) -> Result<Image, SegmentError> {
+    let replaced = || SegmentError::Unavailable("its parts were replaced meanwhile".into());
+    Image::open(client, id, head).await?.ok_or_else(replaced)
+}
+
+/// Completes the patches of an image by the pages of older runs.
+async fn complete(
+    client: &Arc<QuorumClient>,
+    id: &SegmentId,
+    image: &mut Image,
+    older: &[SegmentPart],
+) -> Result<(), SegmentError> {
+    let numbers: Vec<u32> =
+        image.pages.iter().filter(|it| is_patch(it.1)).map(|it| *it.0).collect();
+    if numbers.is_empty() {
+        return Ok(());
+    }
+    let (page_bytes, page_count) = (image.page_bytes as u32, image.count);
+    let below =
+        SegmentHead { page_bytes, page_count, parts: older.to_vec(), ..SegmentHead::default() };
+    for (number, base) in open(client, id, &below).await?.packed_by_parts(numbers).await? {
+        image.pages.entry(number).and_modify(|patch| *patch = overlay(&base, patch));
+    }
+    Ok(())
+}
+
+/// Compresses whole pages anew that have many changes.
+async fn renewed(
+    mut pages: Vec<(u32, Bytes)>,
+    size: usize,
+) -> Result<Vec<(u32, Bytes)>, SegmentError> {
+    let is_due = move |page: &[u8]| !is_patch(page) && is_worn(page, size);
+    if !pages.iter().any(|(_, page)| is_due(page)) {
+        return Ok(pages);
+    }
+    off_the_runtime(move || {
+        for (number, page) in pages.iter_mut().filter(|(_, page)| is_due(page)) {
+            *page = pack(&unpack_page(*number, page, size)?)?;
+        }
+        Ok(pages)
+    })
+    .await?
+}
+
+/// Writes all pages of an image as a new run, which will be above the runs `older`.
+#[boxed]
+pub(crate) async fn write_run(
+    client: &Arc<QuorumClient>,
+    id: &SegmentId,
+    mut image: Image,
+    older: &[SegmentPart],
     sizes: &Sizes,
 ) -> Result<SegmentPart, SegmentError> {
     // A run is as old as its first part.
     let micros = client.clock().now_micros();
     let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
-    let bytes = image.pages.values().map(|page| page.len()).sum();
+    let bytes: usize = image.pages.values().map(|page| page.len()).sum();
     let (part, bytes, is_index) = if image.is_near() && bytes <= sizes.part_bytes.min(longest) {
-        let pages = image.pages.clone().into_iter().collect();
+        let pages = renewed(image.pages.into_iter().collect(), image.page_bytes).await?;
+        let bytes = pages.iter().map(|(_, page)| page.len()).sum();
         (parts::write_pages(client, id, pages).await?, bytes, false)
     } else {
-        let (part, bytes) = write_long(client, id, image, (sizes, longest)).await?;
+        complete(client, id, &mut image, older).await?;
+        let (part, bytes) = write_long(client, id, &image, (sizes, longest)).await?;
         (part, bytes, true)
     };
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -195,7 +260,7 @@ async fn write_long(
     let leaf_pages = (sizes.leaf_bytes / image.page_bytes.max(1)).max(1);
     let chunks: Vec<Vec<u32>> = order.chunks(leaf_pages).map(<[u32]>::to_vec).collect();
     let write = async |numbers: Vec<u32>| {
-        let pages = image.packed(&numbers).await?;
+        let pages = renewed(image.packed(&numbers).await?, image.page_bytes).await?;
         // Pages that nobody has written are in no part.
         let numbers = pages.iter().map(|(number, _)| *number).collect();
         let bytes: usize = pages.iter().map(|(_, page)| page.len()).sum();
@@ -243,8 +308,8 @@ async fn arrange(
         let (mut inner, mut bytes) = (Packed::new(), 0);
         for (number, page) in &all {
             let packed = match near.get(number) {
-                Some(packed) => packed.clone(),
-                None => crate::head::pack(page)?,
+                Some(packed) if !is_worn(packed, size) => packed.clone(),
+                _ => pack(page)?,
             };
             bytes += packed.len();
             if inner_bytes_max < bytes {

@@ -1,7 +1,7 @@
 //! Upkeep of a segment that is written: merges runs, and deletes parts that the head dropped long ago.
 //!
 //! ```text
-//! after each commit ─► too many runs? ─► merge: short ones at once, long ones in a task ─► a new head
+//! after each commit ─► too many runs? ─► merge: in a task; while one runs, short ones at once ─► a new head
 //!                   ─► dropped parts due? ─► a task deletes them ─► the next head no longer names them
 //! ```
 //! Commits go on while these tasks run. A new head here never changes the database.
@@ -19,13 +19,13 @@ use crate::{
     SegmentError, SegmentId, Segments, TRIES,
     collect::is_usable,
     commit::{Base, SETTLE_PAUSE},
-    load,
+    head::Committed,
     parts::{self, write},
     runs::{self, Merge},
     unchanged,
 };
 
-/// Runs with more bytes than this number of parts of full size are merged by a task.
+/// Runs with more bytes than this number of parts of full size are merged only by a task.
 const MERGED_AT_ONCE: u64 = 4;
 /// Pause after a merge that failed.
 const MERGE_PAUSE: Duration = Duration::from_secs(60);
@@ -81,6 +81,8 @@ async fn result_of<T>(task: Option<&mut JoinHandle<T>>) -> Result<T, String> {
 impl Segments {
     /// Time to wait for the next script: until the first dropped part may be deleted, but at least [`IDLE`].
     pub(crate) fn patience(&self, client: &QuorumClient, base: Option<&Base>) -> Duration {
+        // The committed pages leave memory first.
+        let base = base.filter(|base| base.committed.is_empty());
         let dropped = base.iter().flat_map(|base| &base.head.dropped).map(|part| part.micros).min();
         let due = dropped.map(|since| since.saturating_add(self.sizes.dropped_micros));
         let left = due.map_or(0, |due| due.saturating_sub(client.clock().now_micros()));
@@ -111,7 +113,7 @@ impl Segments {
         let Some(merge) = Merge::of(head, &self.sizes, busy) else { return };
         let is_long = merge.bytes() > MERGED_AT_ONCE * self.sizes.part_bytes as u64;
         let (sizes, merge_it) = (self.sizes, merge.clone());
-        if !is_long {
+        if !is_long && upkeep.merging.is_some() {
             let made = merge_it.run(client, id, &sizes).await;
             self.finish_merge(client, id, base, upkeep, merge, made).await;
         } else if upkeep.merging.is_none() {
@@ -129,6 +131,9 @@ impl Segments {
         base: &mut Option<Base>,
         upkeep: &mut Upkeep,
     ) -> bool {
+        if let Some(base) = base {
+            base.committed = Committed::default();
+        }
         if std::mem::take(&mut upkeep.is_ahead)
             && let Some(ahead) = base.take()
         {
@@ -184,10 +189,10 @@ impl Segments {
             }
         };
         for _ in 0..TRIES {
-            let Base { version, mut head } = match base.take() {
+            let Base { version, mut head, committed } = match base.take() {
                 Some(base) => base,
-                None => match load(client, id).await {
-                    Ok((version, head)) => Base { version, head },
+                None => match Base::load(client, id).await {
+                    Ok(base) => base,
                     Err(_) => {
                         sleep(SETTLE_PAUSE).await;
                         continue;
@@ -200,19 +205,19 @@ impl Segments {
             }
             if head.parts.iter().any(|part| part.id == made.id) {
                 // An earlier try did it, though its outcome was unknown.
-                *base = Some(Base { version, head });
+                *base = Some(Base { version, head, committed });
                 return;
             }
             if !merge.apply(&mut head, made, client.clock().now_micros()) {
                 // Another node merged these runs, or the whole segment was replaced.
-                *base = Some(Base { version, head });
+                *base = Some(Base { version, head, committed });
                 let _ = parts::delete(client, id, made.id, made.is_index).await;
                 return;
             }
             if let Err(error) = runs::shorten_dropped(client, id, &mut head, &self.sizes).await {
                 tracing::debug!(segment = id.as_str(), "the list of dropped parts stays: {error}");
             }
-            self.write_tidied(client, id, Base { version, head }, base).await;
+            self.write_tidied(client, id, Base { version, head, committed }, base).await;
             if base.is_some() {
                 if merge.drops_index()
                     && let Some(pool) = &self.pool
@@ -229,7 +234,7 @@ impl Segments {
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        Base { version: old, head }: Base,
+        Base { version: old, head, committed }: Base,
         base: &mut Option<Base>,
     ) {
         let value = Some(head.encode());
@@ -241,6 +246,6 @@ impl Segments {
         if let Some(pool) = &self.pool {
             pool.lease_to_write(id).await.follow(id, old, new).await;
         }
-        *base = new.map(|version| Base { version: Some(version), head });
+        *base = new.map(|version| Base { version: Some(version), head, committed });
     }
 }

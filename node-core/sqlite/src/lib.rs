@@ -31,7 +31,9 @@ pub use btree::{in_tree_order, is_inner};
 pub use database::{Database, Page, PageSource, Pages, page_bytes_of, page_of_file, split_file};
 pub use items::{Item, ItemKind, items, put_item};
 pub use output::{Format, Output};
-pub use packed::{pack_page, put_packed, unpack_page};
+pub use packed::{
+    change_bytes, is_patch, overlay, pack_page, patch_between, put_packed, unpack_page,
+};
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
 pub use session::{
     Limits, Script, ScriptError, Session, Summary, Value, set_memory_limit, with_segment,

@@ -121,6 +121,16 @@ pub enum Order {
     },
 }
 
+impl Order {
+    /// The content of its frame.
+    ///
+    /// # Errors
+    /// None for an order that was built from JSON and text.
+    pub fn encode(&self) -> io::Result<Vec<u8>> {
+        Ok(serde_json::to_vec(self)?)
+    }
+}
+
 /// The end of the answer to an order with several scripts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BatchEnd {

@@ -114,7 +114,7 @@ impl Worker {
                 return sessions.answer(order, pages.unwrap_or_default(), answers);
             }
         };
-        let order = serde_json::to_vec(&order)?;
+        let order = order.encode()?;
         stream.write_all(&frame_head(Kind::Json, order.len())).await?;
         stream.write_all(&order).await?;
         if let Some(pages) = pages {
