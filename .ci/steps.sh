@@ -47,7 +47,7 @@ step_build() {
 # Path of the simulator's program. It is an optimized build, because that runs many times as fast. Its
 # name has a checksum of all its sources, so it is rebuilt only after a change.
 simulator() {
-    local made_of='Cargo.toml Cargo.lock node-core flatbuf snapshot cmd/allocator cmd/gateway
+    local made_of='.cargo Cargo.toml Cargo.lock node-core flatbuf snapshot cmd/allocator cmd/gateway
         cmd/segments
         cmd/coordinator loadtest/checkers tests/sim'
     echo "target/tools/simulators/$(rustc --version | cut -d' ' -f2)-$(checksum "$made_of")"

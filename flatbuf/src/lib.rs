@@ -17,6 +17,7 @@ mod error;
 #[cfg(test)]
 mod fixture;
 mod frame;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod generated;
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tako_flatbuf::{
@@ -108,6 +109,7 @@ impl Dispatcher {
     ///
     /// # Errors
     /// [`RpcError`]; its kind says how the caller should react.
+    #[boxed]
     pub async fn handle(&self, request: Request) -> Result<Response, RpcError> {
         self.answer(None, request).await
     }

@@ -19,7 +19,6 @@ mod startup;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use tako_flatbuf::{
     Listener, Network, NodeState, PeerOptions, Peers, Request, ServeOptions, serve,
 };
@@ -237,7 +236,6 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`], with a message for the operator.
-    #[boxed]
     pub async fn start(
         options: NodeOptions,
         shutdown: CancellationToken,
@@ -318,6 +316,7 @@ impl Node {
     }
 
     /// Answers RPC from now on, and begins to vote when the data is complete.
+    #[inline] // So the program compiles these rare tasks, without optimization (decision 0014).
     fn spawn_tasks(
         self: &Arc<Self>,
         listener: Box<dyn Listener>,
@@ -325,10 +324,8 @@ impl Node {
         found: FoundAtStart,
         accept_loss: bool,
     ) {
-        let (background, rpc) = (self.background.clone(), self.rpc.clone());
-        let dispatcher = self.dispatcher.clone();
-        self.tasks.spawn(serve(listener, dispatcher, ServeOptions::default(), rpc));
-        self.tasks.spawn(Gossiper::new(self.serving.clone()).run(background.clone()));
+        let background = self.background.clone();
+        self.spawn_rpc(listener);
         let look = self.look.clone();
         self.tasks.spawn(watcher.run(self.config.clone(), look, background.clone()));
         self.tasks.spawn(self.clone().keep_house());
@@ -341,6 +338,12 @@ impl Node {
                 () = this.come_up(found, accept_loss) => {}
             }
         });
+    }
+
+    fn spawn_rpc(&self, listener: Box<dyn Listener>) {
+        let (dispatcher, rpc) = (self.dispatcher.clone(), self.rpc.clone());
+        self.tasks.spawn(serve(listener, dispatcher, ServeOptions::default(), rpc));
+        self.tasks.spawn(Gossiper::new(self.serving.clone()).run(self.background.clone()));
     }
 
     /// Waits until a later data folder of this node is known. Either another process created it, or
@@ -406,7 +409,6 @@ impl Node {
     /// Shuts down in order. The node takes no new requests, and forces steps until the snapshots
     /// cover all its records or `limit` has passed. Then it closes the journal and marks the folder
     /// clean.
-    #[boxed]
     pub async fn drain(&self, limit: Duration) {
         let until = Instant::now() + limit;
         self.replica.set_state(NodeState::Draining);
@@ -442,7 +444,6 @@ impl Node {
     }
 
     /// Stops every task, closes the journal and marks the folder clean.
-    #[boxed]
     pub async fn stop(&self) {
         self.background.cancel();
         self.rpc.cancel();

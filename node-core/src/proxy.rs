@@ -8,7 +8,6 @@ use std::{
     sync::Arc,
 };
 
-use async_recursion::async_recursion as boxed;
 use tako_flatbuf::{Network, PeerOptions, Peers};
 use tako_journal::Disk;
 use tako_types::{Clock, HybridClock, NodeId, config::Published};
@@ -72,7 +71,6 @@ impl Proxy {
     ///
     /// # Errors
     /// [`ProxyError`] when there is no usable configuration.
-    #[boxed]
     pub async fn start(
         options: ProxyOptions,
         shutdown: CancellationToken,
@@ -128,7 +126,6 @@ impl Proxy {
     }
 
     /// Waits until answered writes have ended at every replica, then stops every task.
-    #[boxed]
     pub async fn stop(&self) {
         self.serving.finish().await;
         self.background.cancel();

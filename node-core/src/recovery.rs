@@ -13,6 +13,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tako_flatbuf::{NodeState, Record, Request, Response, RpcError};
@@ -127,6 +128,7 @@ pub(crate) async fn open_view(engine: &Arc<Engine>, p: PartitionId) -> Option<Lo
 /// are recorded in the identity along the way.
 ///
 /// `accept_loss`: the operator allows the node to continue without unreachable replicas.
+#[boxed]
 pub async fn refill(
     replica_client: &Arc<ReplicaClient>,
     replica: &Arc<Replica>,

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use async_recursion::async_recursion as boxed;
 use tako_flatbuf::{CallHead, Caller, Peers, Request, RequestClass, Response, RpcError, Service};
 use tako_types::{
     ClusterId, ErrorKind, Incarnation, NodeId, config::Published, limits::CALL_DEADLINE,
@@ -135,6 +136,7 @@ impl ReplicaClient {
     ///
     /// # Errors
     /// [`RpcError`]: the node's own, or `Unavailable` or `Deadline` if it did not answer in time.
+    #[boxed]
     pub async fn call(
         &self,
         node: &NodeId,
@@ -196,6 +198,7 @@ impl ReplicaClient {
         }
     }
 
+    #[boxed]
     async fn remote(
         &self,
         document: &Published,
@@ -250,6 +253,7 @@ impl ReplicaClient {
     }
 
     /// Fetches a newer configuration from a node and adopts it. The [`ConfigCell`] logs failures.
+    #[boxed]
     pub async fn fetch_configuration(&self, node: &NodeId) {
         let current = self.config.current();
         let request = Request::Configuration { above: current.epoch.number };

@@ -20,6 +20,7 @@ mod compaction_pause;
 mod copies;
 mod error;
 mod filter;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod grace;
 mod maintain;
@@ -46,7 +47,9 @@ pub use reader::{ListPage, PartitionReader, ScanPage};
 pub use rows::{DueRow, ListRange};
 pub use scrub::{PartitionScan, ScannedPage, Unreadable};
 pub use snapshots::{Checkpoint, SnapshotOptions, Snapshots};
-pub use store::{Counts, Published, Store, StoreError, StoreSettings, counting, fault};
+#[cfg(any(test, feature = "testing"))]
+pub use store::fault;
+pub use store::{Counts, Published, Store, StoreError, StoreSettings, counting};
 pub use upkeep::Upkeep;
 pub use writer::{Committed, Maintained, PartitionWriter, StepInput, StepRow};
 

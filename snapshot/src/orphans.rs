@@ -15,7 +15,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use chrono::{DateTime, Utc};
 use futures::{StreamExt, TryStreamExt};
 use object_store::{ObjectMeta, ObjectStore, path::Path};
@@ -120,7 +119,6 @@ impl Snapshots {
     ///
     /// # Errors
     /// [`SnapshotError`] if the store does not answer. Then no orphans are reported at all.
-    #[boxed]
     pub async fn orphans(&self) -> Result<Vec<Orphan>, SnapshotError> {
         let shared = &self.shared;
         // List the documents before the checkpoints. A backup writes its document last, so a new backup may
@@ -140,7 +138,6 @@ impl Snapshots {
     ///
     /// # Errors
     /// [`SnapshotError`]; then a part may be deleted, and the next search finds the rest.
-    #[boxed]
     pub async fn delete_orphan(&self, orphan: &Orphan) -> Result<bool, SnapshotError> {
         if !orphan.may_go() {
             return Ok(false);

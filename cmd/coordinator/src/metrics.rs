@@ -1,7 +1,7 @@
 //! `GET /metrics`: the state of this coordinator, in Prometheus' text format. docs/metrics.md lists
 //! the names.
 
-use tako_telemetry::metrics::{Families, Kind};
+use tako_telemetry::metrics::{Families, MetricKind};
 use tako_types::config::Published;
 
 use crate::http::{Shared, Source};
@@ -24,7 +24,7 @@ pub(crate) fn families(shared: &Shared, document: &Published) -> Families {
         waits.map_or(0.0, |since| since.as_secs_f64()),
     );
     let help = "1 while something is wrong there; GET /status says what.";
-    let troubles = out.family("tako_coordinator_trouble", Kind::Gauge, help);
+    let troubles = out.family("tako_coordinator_trouble", MetricKind::Gauge, help);
     for source in Source::ALL {
         let is_there = flag(shared.has_trouble(source));
         troubles.add(vec![("source", source.as_str().to_owned())], is_there);

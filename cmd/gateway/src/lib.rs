@@ -33,10 +33,12 @@ use tokio::sync::Semaphore;
 pub use access::{Access, Scope, TokensError, digest_of};
 pub use events::{EVENTS_MAX, Event, EventLog, EventPage, LogLevel};
 pub use failed_writes::FailedWrites;
-pub use http::{event_routes, fuzz, metrics};
-pub use memcached::{fuzz as memcached_fuzz, serve_memcached, serve_memcached_on_threads};
+pub use http::{event_routes, metrics};
+pub use memcached::{serve_memcached, serve_memcached_on_threads};
 pub use server::serve;
 pub use trough::{TroughListeners, serve_trough};
+#[cfg(any(test, feature = "testing"))]
+pub use {http::fuzz, memcached::fuzz as memcached_fuzz};
 
 /// Limits and settings of one gateway.
 #[derive(Debug, Clone)]

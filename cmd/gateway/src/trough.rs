@@ -84,26 +84,26 @@ pub async fn serve_trough(
 }
 
 /// The reason why a request fails, as Trough words it.
-enum Refusal {
+enum TroughError {
     /// Trough answers most errors with 500 and a text.
     Server(String),
     /// An answer of its own.
     Answer(Box<Response>),
 }
 
-impl From<SegmentError> for Refusal {
+impl From<SegmentError> for TroughError {
     fn from(error: SegmentError) -> Self {
         Self::Server(error.to_string())
     }
 }
 
-impl From<Problem> for Refusal {
+impl From<Problem> for TroughError {
     fn from(problem: Problem) -> Self {
         Self::Answer(Box::new(problem.into_response()))
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for TroughError {
     fn into_response(self) -> Response {
         match self {
             Self::Server(text) => {
@@ -115,44 +115,44 @@ impl IntoResponse for Refusal {
     }
 }
 
-type Answered = Result<Response, Refusal>;
+type Answered = Result<Response, TroughError>;
 
-fn status(status: StatusCode, text: impl Into<String>) -> Refusal {
-    Refusal::Answer(Box::new((status, text.into()).into_response()))
+fn status(status: StatusCode, text: impl Into<String>) -> TroughError {
+    TroughError::Answer(Box::new((status, text.into()).into_response()))
 }
 
-fn only(method: &Method, allowed: &[Method]) -> Result<(), Refusal> {
+fn only(method: &Method, allowed: &[Method]) -> Result<(), TroughError> {
     match allowed.contains(method) {
         true => Ok(()),
         false => Err(status(StatusCode::METHOD_NOT_ALLOWED, "405 Method Not Allowed\n")),
     }
 }
 
-async fn text_of(gateway: &Gateway, head: &Parts, body: Body) -> Result<String, Refusal> {
+async fn text_of(gateway: &Gateway, head: &Parts, body: Body) -> Result<String, TroughError> {
     let limit = (BODY_BYTES_MAX, "the longest script");
     let received = receive(gateway, &head.headers, body, limit).await?;
     String::from_utf8(received.bytes.to_vec())
         .map_err(|_| status(StatusCode::BAD_REQUEST, "400 Bad Request: the body is not UTF-8\n"))
 }
 
-async fn json_of(gateway: &Gateway, head: &Parts, body: Body) -> Result<Value, Refusal> {
+async fn json_of(gateway: &Gateway, head: &Parts, body: Body) -> Result<Value, TroughError> {
     let text = text_of(gateway, head, body).await?;
     serde_json::from_str(&text).map_err(|error| {
         status(StatusCode::BAD_REQUEST, format!("the body is no valid JSON: {error}\n"))
     })
 }
 
-fn segment_in(body: &Value) -> Result<SegmentId, Refusal> {
+fn segment_in(body: &Value) -> Result<SegmentId, TroughError> {
     let id = body["segment"].as_str().unwrap_or_default();
     SegmentId::new(id.as_bytes()).map_err(|error| {
         let body = json!({ "error": error.to_string() });
-        Refusal::Answer(Box::new((StatusCode::BAD_REQUEST, axum::Json(body)).into_response()))
+        TroughError::Answer(Box::new((StatusCode::BAD_REQUEST, axum::Json(body)).into_response()))
     })
 }
 
 /// Checks the token's rights, if the gateway has tokens.
-fn check(gateway: &Gateway, head: &Parts, scope: Scope, id: &str) -> Result<(), Refusal> {
-    may(gateway, &head.headers, scope, id.as_bytes()).map_err(Refusal::Answer)
+fn check(gateway: &Gateway, head: &Parts, scope: Scope, id: &str) -> Result<(), TroughError> {
+    may(gateway, &head.headers, scope, id.as_bytes()).map_err(TroughError::Answer)
 }
 
 fn write_url(headers: &HeaderMap, port: u16, id: &SegmentId) -> String {
@@ -180,7 +180,7 @@ async fn provision(
     head: &Parts,
     id: &SegmentId,
     schema: &str,
-) -> Result<u64, Refusal> {
+) -> Result<u64, TroughError> {
     check(gateway, head, Scope::Write, id.as_str())?;
     let (segments, client) = (gateway.segments(), &gateway.serving);
     segments.create(client, id, schema).await?;
@@ -227,7 +227,7 @@ async fn on_schemas(State(ports): Shared, request: Request<Body>) -> Answered {
     Ok(axum::Json(schemas).into_response())
 }
 
-async fn schema_sql(gateway: &Gateway, head: &Parts, id: &str) -> Result<String, Refusal> {
+async fn schema_sql(gateway: &Gateway, head: &Parts, id: &str) -> Result<String, TroughError> {
     check(gateway, head, Scope::Read, "")?;
     let sql = gateway.segments().schema(&gateway.serving, id).await?;
     sql.ok_or_else(|| status(StatusCode::NOT_FOUND, "404 Not Found\n"))
@@ -317,7 +317,7 @@ async fn on_segment(
 }
 
 /// The segment that a request names: `?segment=`, or the first label of the host.
-fn segment_of(head: &Parts) -> Result<SegmentId, Refusal> {
+fn segment_of(head: &Parts) -> Result<SegmentId, TroughError> {
     let query = head.uri.query().unwrap_or_default().split('&');
     let named = query.filter_map(|pair| pair.strip_prefix("segment=")).next();
     let named = match named {
@@ -327,10 +327,14 @@ fn segment_of(head: &Parts) -> Result<SegmentId, Refusal> {
             host.and_then(|host| host.split('.').next()).unwrap_or_default().as_bytes().to_vec()
         }
     };
-    SegmentId::new(&named).map_err(Refusal::from)
+    SegmentId::new(&named).map_err(TroughError::from)
 }
 
-async fn run(ports: &Ports, request: Request<Body>, is_read_only: bool) -> Result<Answer, Refusal> {
+async fn run(
+    ports: &Ports,
+    request: Request<Body>,
+    is_read_only: bool,
+) -> Result<Answer, TroughError> {
     let (head, body) = request.into_parts();
     only(&head.method, &[Method::POST])?;
     let gateway = &ports.gateway;
@@ -339,7 +343,7 @@ async fn run(ports: &Ports, request: Request<Body>, is_read_only: bool) -> Resul
     check(gateway, &head, scope, id.as_str())?;
     let sql = text_of(gateway, &head, body).await?;
     if sql.trim().is_empty() {
-        return Err(Refusal::Server("the script is empty".into()));
+        return Err(TroughError::Server("the script is empty".into()));
     }
     let script = Script {
         sql,

@@ -55,5 +55,5 @@ pub use operation::{Op, Operation, Outcome, Seen, Version};
 pub use report::{Check, Options, Report, check_all};
 pub use rise::acks_rise;
 pub use siblings::siblings_are_kept;
-pub use transactions::{Effect, Transaction, transactions_are_linearizable};
+pub use transactions::{Transaction, TransactionOutcome, transactions_are_linearizable};
 pub use violation::{Kind, Verdict, Violation};

@@ -15,12 +15,12 @@ pub struct Transaction {
     /// Time of the answer, or at which the client gave up.
     pub returned_at: u64,
     /// The answer.
-    pub effect: Effect,
+    pub outcome: TransactionOutcome,
 }
 
 /// The answer to a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
+pub enum TransactionOutcome {
     /// It appended this number, and the list had this length afterwards.
     Appended(u64, usize),
     /// It may append this number, at any later time.
@@ -39,18 +39,18 @@ pub fn transactions_are_linearizable(database: &str, all: &[Transaction]) -> Ver
     };
     let (mut order, mut sent_at, mut lengths) = (&[][..], HashMap::new(), Vec::new());
     for transaction in all {
-        match &transaction.effect {
-            Effect::Read(list) if order.len() < list.len() => order = list,
-            Effect::Appended(number, _) | Effect::Unknown(number) => {
+        match &transaction.outcome {
+            TransactionOutcome::Read(list) if order.len() < list.len() => order = list,
+            TransactionOutcome::Appended(number, _) | TransactionOutcome::Unknown(number) => {
                 sent_at.insert(*number, transaction.invoked_at);
             }
             _ => {}
         }
     }
     for transaction in all {
-        let (length, is_in_order) = match &transaction.effect {
-            Effect::Read(list) => (list.len(), order.starts_with(list)),
-            Effect::Appended(number, length) => {
+        let (length, is_in_order) = match &transaction.outcome {
+            TransactionOutcome::Read(list) => (list.len(), order.starts_with(list)),
+            TransactionOutcome::Appended(number, length) => {
                 (*length, order.get(length.wrapping_sub(1)) == Some(number))
             }
             _ => continue,
@@ -83,7 +83,8 @@ pub fn transactions_are_linearizable(database: &str, all: &[Transaction]) -> Ver
         }
     }
     for read in all {
-        if matches!(&read.effect, Effect::Read(list) if list.len() < known(read.invoked_at)) {
+        if matches!(&read.outcome, TransactionOutcome::Read(list) if list.len() < known(read.invoked_at))
+        {
             blame(
                 Kind::StaleRead,
                 format!("{read:?} lacks some of {} earlier commits", known(read.invoked_at)),
@@ -95,11 +96,11 @@ pub fn transactions_are_linearizable(database: &str, all: &[Transaction]) -> Ver
 
 #[cfg(test)]
 mod tests {
-    use super::{Effect::*, *};
+    use super::{TransactionOutcome::*, *};
 
     #[test]
     fn each_kind_of_wrong_history_is_found() {
-        for (effects, expected) in [
+        for (outcomes, expected) in [
             (vec![Unknown(7), Unknown(9), Appended(8, 1), Read(vec![8]), Read(vec![8, 7])], None),
             (vec![Appended(7, 1), Appended(8, 1), Read(vec![8])], Some(Kind::Lost)),
             (vec![Unknown(7), Unknown(8), Read(vec![7]), Read(vec![8])], Some(Kind::Lost)),
@@ -109,8 +110,8 @@ mod tests {
             (vec![Unknown(7), Read(vec![7]), Read(vec![])], Some(Kind::StaleRead)),
         ] {
             let in_turn =
-                |(n, effect)| Transaction { invoked_at: 2 * n, returned_at: 2 * n + 1, effect };
-            let all: Vec<_> = (0_u64..).zip(effects).map(in_turn).collect();
+                |(n, outcome)| Transaction { invoked_at: 2 * n, returned_at: 2 * n + 1, outcome };
+            let all: Vec<_> = (0_u64..).zip(outcomes).map(in_turn).collect();
             let verdict = transactions_are_linearizable("d", &all);
             assert_eq!(verdict.violations.first().map(|it| it.kind), expected, "{all:?}");
         }

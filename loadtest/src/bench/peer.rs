@@ -18,8 +18,9 @@ use axum::{
     extract::DefaultBodyLimit,
     http::{StatusCode, header::CONTENT_TYPE},
     routing::get,
-    serve::ListenerExt as _,
 };
+use hyper::server::conn::http1;
+use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     process::{Child, Command},
@@ -93,12 +94,20 @@ async fn serve_here(port: u16, value_bytes: usize) -> anyhow::Result<()> {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         drop(done);
     })?;
-    let listener = listener.tap_io(|stream| {
-        // A failure only makes the peer slower.
-        let _ = stream.set_nodelay(true);
-    });
+    let service = TowerToHyperService::new(router(value_bytes));
+    let serve = async {
+        loop {
+            let (stream, _) = listener.accept().await?;
+            // A failure only makes the peer slower.
+            let _ = stream.set_nodelay(true);
+            // HTTP/1 only, as in a node.
+            tokio::spawn(
+                http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone()),
+            );
+        }
+    };
     tokio::select! {
-        served = async { axum::serve(listener, router(value_bytes)).await } => Ok(served?),
+        failed = serve => failed,
         _ = ended => Ok(()),
     }
 }

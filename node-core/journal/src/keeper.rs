@@ -352,7 +352,8 @@ impl Keeper {
         let kept_bytes = state.kept.len() as u64 * self.file_bytes;
         if self.budget_bytes < state.used_bytes + kept_bytes + bytes {
             state.kept.extend(again);
-            return Err(KeepError::Full("the journal's budget is used up".into()));
+            let text = "`journal.disk` is used up; check that steps reach the object store";
+            return Err(KeepError::Full(text.into()));
         }
         state.used_bytes += bytes;
         drop(state);

@@ -15,9 +15,11 @@ mod check;
 mod disk;
 mod entry;
 mod error;
+#[cfg(any(test, feature = "testing"))]
 pub mod fault;
 mod files;
 mod format;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod identity;
 mod journal;

@@ -4,7 +4,6 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Collected, Empty, Limited};
 use hyper_util::rt::TokioIo;
@@ -135,7 +134,6 @@ async fn http_get(network: &dyn Network, address: &str, path: &str) -> Result<By
 ///
 /// # Errors
 /// [`SourceError::Store`].
-#[boxed]
 pub async fn fetch_store(store: &Store) -> Result<Option<Published>, SourceError> {
     let latest = store.latest_config().await.map_err(|e| SourceError::Store(e.to_string()))?;
     latest

@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use tako_flatbuf::Network;
 use tako_snapshot::Store;
 use tako_types::config::{Published, check_change};
@@ -40,7 +39,6 @@ impl ConfigWatcher {
     ///
     /// # Errors
     /// [`SourceError`] of the last source that was asked.
-    #[boxed]
     pub async fn fetch(&self, previous: Option<&Published>) -> Result<Published, SourceError> {
         match &self.source {
             ConfigSource::File(path) => {
@@ -83,7 +81,6 @@ impl ConfigWatcher {
     ///
     /// # Errors
     /// [`SourceError`] of the file.
-    #[boxed]
     pub async fn first(
         &mut self,
         store: Option<&Store>,
@@ -114,7 +111,6 @@ impl ConfigWatcher {
     }
 
     /// Keeps `cell` up to date until the shutdown; `look` makes it ask at once.
-    #[boxed]
     pub async fn run(
         mut self,
         cell: Arc<ConfigCell>,

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use tako_snapshot::{Store, StoreSettings};
 use tako_types::{ClusterId, NodeId, config::Published};
 use tokio_util::sync::CancellationToken;
@@ -27,7 +26,6 @@ pub(super) struct Configured {
 }
 
 impl Configured {
-    #[boxed]
     pub(super) async fn find(
         options: &NodeOptions,
         folder: &Folder,

@@ -151,7 +151,11 @@ impl Node {
             self.tasks.spawn(self.clone().follow_documents());
         }
         self.replica.set_state(NodeState::Serving);
-        let upkeep = engine.snapshots().upkeep();
+        self.spawn_upkeep();
+    }
+
+    fn spawn_upkeep(&self) {
+        let upkeep = self.replica.engine().snapshots().upkeep();
         upkeep.spawn(&self.tasks, self.snapshotter.clone().run());
         upkeep.spawn(&self.tasks, self.snapshotter.clone().count());
         let snapshotter = self.snapshotter.clone();

@@ -37,6 +37,7 @@ mod siblings;
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use async_recursion::async_recursion as boxed;
 use edit::Next;
 pub(super) use rounds::{AcceptOutcome, MajorityRecord, PromiseRound};
 use tako_flatbuf::{ChangeOutcome, Condition, Edit, Record, Request, Response, RpcError};
@@ -107,7 +108,7 @@ impl Change {
 }
 
 /// The first round of a conditional write, which ran before the record was known.
-pub struct Prepared {
+pub struct FirstRound {
     context: RequestContext,
     ballot: Version,
     held: MajorityRecord,
@@ -116,14 +117,15 @@ pub struct Prepared {
 impl QuorumClient {
     /// Runs the first round of a conditional write, while the caller still works on the record. Returns `None` if
     /// that fails; then the write runs it again.
-    pub async fn prepare_change(&self, key: &StoredKey, deadline: Duration) -> Option<Prepared> {
+    #[boxed]
+    pub async fn prepare_change(&self, key: &StoredKey, deadline: Duration) -> Option<FirstRound> {
         let until = Instant::now() + deadline;
         let begun_micros = self.clock.now_micros();
         let context = RequestContext::begin(&self.replica_client, key, begun_micros, until);
         let ballot = self.issue().await.ok()?;
         let prepared = timeout_at(until, self.prepare_all(&context, key, ballot)).await;
         match prepared {
-            Ok(Ok(PromiseRound::Promised(held))) => Some(Prepared { context, ballot, held }),
+            Ok(Ok(PromiseRound::Promised(held))) => Some(FirstRound { context, ballot, held }),
             _ => None,
         }
     }
@@ -132,6 +134,7 @@ impl QuorumClient {
     ///
     /// # Errors
     /// [`RequestError`]; then nothing was written. An unknown outcome is [`ChangeOutcome::Unknown`].
+    #[boxed]
     pub async fn change(
         &self,
         change: &Change,
@@ -204,10 +207,11 @@ impl QuorumClient {
     }
 
     /// [`Self::change_here`], with the result of a first round that has run already.
+    #[boxed]
     pub(super) async fn change_prepared(
         &self,
         change: &Change,
-        prepared: Option<Prepared>,
+        prepared: Option<FirstRound>,
         deadline: Duration,
     ) -> Result<ChangeOutcome, RequestError> {
         let until = Instant::now() + deadline;
@@ -231,7 +235,7 @@ impl QuorumClient {
     async fn propose(
         &self,
         change: &Change,
-        mut prepared: Option<Prepared>,
+        mut prepared: Option<FirstRound>,
         until: Instant,
         is_out: &mut bool,
     ) -> Result<ChangeOutcome, RequestError> {
@@ -243,7 +247,7 @@ impl QuorumClient {
         let mut below = Version::ZERO;
         for _ in 0..CHANGE_TRIES_MAX {
             let (ballot, round) = match (prepared.take(), below) {
-                (Some(Prepared { context: earlier, ballot, held }), _) => {
+                (Some(FirstRound { context: earlier, ballot, held }), _) => {
                     // The record goes to the replicas that promised its ballot.
                     context = earlier;
                     context.until = until;

@@ -44,7 +44,7 @@ use std::{
 };
 
 use change::key_locks::KeyLocks;
-pub use change::{Change, Prepared};
+pub use change::{Change, FirstRound};
 pub use health::Health;
 pub use list::{List, Lister, MajorityListing};
 use read::AskedForSteps;

@@ -8,7 +8,7 @@ use tako_flatbuf::{ChangeOutcome, Record};
 use tako_types::ErrorKind;
 use tokio::time::{Instant, sleep};
 
-use super::{Change, Prepared, QuorumClient, Read, RequestError};
+use super::{Change, FirstRound, QuorumClient, Read, RequestError};
 
 /// First pause before a retry; it doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -64,12 +64,12 @@ impl QuorumClient {
     /// Those of [`Self::change`].
     pub async fn change_after(
         &self,
-        prepared: Option<Prepared>,
+        prepared: Option<FirstRound>,
         change: &Change,
         deadline: Duration,
     ) -> Result<ChangeOutcome, RequestError> {
         let begun = Instant::now();
-        match Box::pin(self.change_prepared(change, prepared, deadline)).await {
+        match self.change_prepared(change, prepared, deadline).await {
             // Nothing was written, so the write may begin again.
             Err(_) => {
                 let left = deadline.saturating_sub(begun.elapsed());
@@ -87,10 +87,9 @@ impl QuorumClient {
     ) -> Result<ChangeOutcome, RequestError> {
         let mut tries = Tries::until(Instant::now() + deadline);
         loop {
-            // Boxed, because they hold much that most requests never need.
             let changed = match is_here {
-                true => Box::pin(self.change_here(change, tries.left())).await,
-                false => Box::pin(self.change(change, tries.left())).await,
+                true => self.change_here(change, tries.left()).await,
+                false => self.change(change, tries.left()).await,
             };
             match changed {
                 Err(error) => tries.pause_after(error, self.clock.now_micros()).await?,

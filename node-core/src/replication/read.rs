@@ -16,6 +16,7 @@ use std::{collections::VecDeque, pin::pin, sync::atomic::Ordering, time::Duratio
 
 pub(super) use answer::AskedForSteps;
 use answer::{Newest, ReadAnswer};
+use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use replica_vote::{ReplicaVote, Shown, ask, ask_merged, differ_from, index_agrees, newest_of};
 use tako_flatbuf::{Record, RpcError};
@@ -139,6 +140,7 @@ impl QuorumClient {
     ///
     /// # Errors
     /// [`RequestError`], as for [`Self::get`].
+    #[boxed]
     pub async fn get_of_majority(
         &self,
         key: &StoredKey,
@@ -149,7 +151,7 @@ impl QuorumClient {
         let context =
             RequestContext::begin(&self.replica_client, key, self.clock.now_micros(), until);
         let how = How { r: None, level: Level::Majority, asks_all: false };
-        let got = timeout_at(until, Box::pin(self.get_from(context, key, how))).await;
+        let got = timeout_at(until, self.get_from(context, key, how)).await;
         got.unwrap_or(Err(RequestError::Deadline(deadline)))
     }
 
@@ -217,8 +219,7 @@ impl QuorumClient {
             let newest = Newest { record: vote.record, covered_at, differ: false };
             return self.answer(context, newest, how.level).await;
         }
-        // Boxed, because reads from this process's memory do not need it.
-        let votes = Box::pin(self.collect(context, key, r, how.asks_all)).await?;
+        let votes = self.collect(context, key, r, how.asks_all).await?;
         if let [ReplicaVote { step, shown: Shown::Whole { record, covered }, .. }] =
             votes.as_slice()
         {
@@ -226,10 +227,11 @@ impl QuorumClient {
             let newest = Newest { record: record.clone(), covered_at, differ: false };
             return self.answer(context, newest, how.level).await;
         }
-        Box::pin(self.reconcile(context, key, (r, how.level), votes)).await
+        self.reconcile(context, key, (r, how.level), votes).await
     }
 
     /// Collects R votes, at least one of them full. With `all`, also those that come within a moment more.
+    #[boxed]
     async fn collect(
         &self,
         context: &RequestContext,
@@ -335,6 +337,7 @@ impl QuorumClient {
     }
 
     /// Completes the votes as far as needed, and answers with the newest record.
+    #[boxed]
     async fn reconcile(
         &self,
         context: &RequestContext,

@@ -33,6 +33,7 @@
 
 use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use tako_flatbuf::{Record, RecordHead};
 use tako_telemetry::{Kind::Internal, child, within};
@@ -297,6 +298,7 @@ impl QuorumClient {
     }
 
     /// Writes a record to enough replicas of each set before a read returns it.
+    #[boxed]
     pub(super) async fn write_back(
         &self,
         context: &RequestContext,

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 /// Type of the samples in a family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// Only rises while the process runs.
     Counter,
     /// Rises and falls.
@@ -16,7 +16,7 @@ pub enum Kind {
     Histogram,
 }
 
-impl Kind {
+impl MetricKind {
     fn as_str(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -60,8 +60,8 @@ pub struct Sample {
 pub struct Family {
     /// Name, as in docs/metrics.md.
     pub name: &'static str,
-    /// See [`Kind`].
-    pub kind: Kind,
+    /// See [`MetricKind`].
+    pub kind: MetricKind,
     /// Description, as a sentence.
     pub help: &'static str,
     /// Samples, each with different labels.
@@ -74,7 +74,12 @@ pub struct Families(pub Vec<Family>);
 
 impl Families {
     /// Adds a family without samples.
-    pub fn family(&mut self, name: &'static str, kind: Kind, help: &'static str) -> &mut Family {
+    pub fn family(
+        &mut self,
+        name: &'static str,
+        kind: MetricKind,
+        help: &'static str,
+    ) -> &mut Family {
         self.0.push(Family { name, kind, help, samples: Vec::new() });
         let last = self.0.len() - 1;
         &mut self.0[last]
@@ -82,12 +87,12 @@ impl Families {
 
     /// Adds a counter that has no labels.
     pub fn counter(&mut self, name: &'static str, help: &'static str, value: u64) {
-        self.family(name, Kind::Counter, help).add(Vec::new(), value as f64);
+        self.family(name, MetricKind::Counter, help).add(Vec::new(), value as f64);
     }
 
     /// Adds a gauge that has no labels.
     pub fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
-        self.family(name, Kind::Gauge, help).add(Vec::new(), value);
+        self.family(name, MetricKind::Gauge, help).add(Vec::new(), value);
     }
 
     /// Formats all families in Prometheus's text format, version 0.0.4.
@@ -147,10 +152,13 @@ mod tests {
         let mut families = Families::default();
         families.counter("a_total", "Of a.", 3);
         let labels = vec![("node", "n\"1\"".to_owned())];
-        families.family("b", Kind::Gauge, "Of b.").add(labels, 0.5);
+        families.family("b", MetricKind::Gauge, "Of b.").add(labels, 0.5);
         let measure = Measure::Buckets { bounds: vec![0.001], counts: vec![2, 1], sum: 1.5 };
         let labels = vec![("of", "x".to_owned())];
-        families.family("c", Kind::Histogram, "Of c.").samples.push(Sample { labels, measure });
+        families
+            .family("c", MetricKind::Histogram, "Of c.")
+            .samples
+            .push(Sample { labels, measure });
         let expected = "\
 # HELP a_total Of a.
 # TYPE a_total counter

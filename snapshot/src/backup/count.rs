@@ -5,6 +5,7 @@
 
 use std::ops::{Add, AddAssign, Bound, Range};
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use tako_types::PartitionId;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -61,7 +62,7 @@ impl std::iter::Sum for Count {
     }
 }
 
-/// Reads the records of a key range of one state page by page, and checks each record.
+/// Reads a key range of a partition's snapshot page by page, and checks each record.
 pub(super) struct CheckedPages<'a> {
     reader: &'a PartitionReader,
     /// The partition that is read, for error messages.
@@ -101,6 +102,7 @@ impl<'a> CheckedPages<'a> {
     ///
     /// # Errors
     /// [`BackupError::Damaged`] if a record differs from what was written.
+    #[boxed]
     pub(super) async fn next(&mut self) -> Result<Option<Vec<StepRow>>, BackupError> {
         let Some(range) = self.next.take() else { return Ok(None) };
         let end = range.1.clone();

@@ -18,7 +18,6 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
@@ -72,12 +71,11 @@ impl Backups {
     /// [`BackupError::Exists`] if a backup of that name exists. [`BackupError::TookTooLong`] if the create
     /// exceeded its time limit. After any other error, the backup may exist or not; [`Self::find`] tells. A
     /// repeat removes the rest of an earlier attempt.
-    #[boxed]
-    pub async fn create<'a>(
-        &'a self,
-        name: &'a BackupName,
+    pub async fn create(
+        &self,
+        name: &BackupName,
         about: About,
-        observe: Observer<'a>,
+        observe: Observer<'_>,
     ) -> Result<Backup, BackupError> {
         // Must be read before anything else, because the time limit starts here.
         let created_micros = self.clock.now_micros();
@@ -140,7 +138,6 @@ impl Backups {
     ///
     /// # Errors
     /// [`BackupError`] of the store. A document that cannot be read is only an error in its own entry.
-    #[boxed]
     pub async fn list(&self) -> Result<Vec<Listed>, BackupError> {
         let mut all = Vec::new();
         let objects = self.store().names(FOLDER).await?;
@@ -161,7 +158,6 @@ impl Backups {
     ///
     /// # Errors
     /// [`BackupError`] of the store.
-    #[boxed]
     pub async fn names_in(store: &Store) -> Result<Vec<BackupName>, BackupError> {
         Ok(documents(&store.names(FOLDER).await?))
     }
@@ -170,7 +166,6 @@ impl Backups {
     ///
     /// # Errors
     /// [`BackupError::NotFound`]; [`BackupError::Invalid`] if its document cannot be read.
-    #[boxed]
     pub async fn find(&self, name: &BackupName) -> Result<Backup, BackupError> {
         let path = self.object(name, DOCUMENT);
         let Some(bytes) = self.store().read(&path).await? else {
@@ -191,7 +186,6 @@ impl Backups {
     ///
     /// # Errors
     /// [`BackupError`]; then a part may be left, which a repeat removes.
-    #[boxed]
     pub async fn delete(&self, name: &BackupName) -> Result<bool, BackupError> {
         let document = self.object(name, DOCUMENT);
         let was_there = self.store().read(&document).await?.is_some();

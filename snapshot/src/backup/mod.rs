@@ -30,7 +30,6 @@ mod verify;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use tako_types::{Clock, PartitionId, RecordStat, limits::PARTITIONS_MAX};
 
@@ -91,7 +90,6 @@ impl Backups {
     ///
     /// # Errors
     /// [`BackupError`] if the number of partitions is not valid.
-    #[boxed]
     pub async fn open(
         store: Store,
         partitions_log2: u32,
@@ -108,7 +106,6 @@ impl Backups {
     }
 
     /// Waits for handles that are being closed.
-    #[boxed]
     pub async fn close(&self) {
         self.snapshots.close().await;
     }
@@ -139,7 +136,6 @@ impl Backups {
 ///
 /// # Errors
 /// [`BackupError::Invalid`] if there are databases for several numbers of partitions.
-#[boxed]
 pub async fn partitions_log2_of(store: &Store) -> Result<Option<u32>, BackupError> {
     let numbers: BTreeSet<u32> = databases(store).await?.into_iter().map(|(k, _)| k).collect();
     match numbers.len() {

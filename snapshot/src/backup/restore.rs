@@ -18,7 +18,6 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tako_types::{Clock, ClusterId, PartitionId, Version, limits::PARTITIONS_MAX};
@@ -87,15 +86,14 @@ pub(super) struct RestoreWork<'a> {
 ///
 /// # Errors
 /// [`BackupError`]; then no node can start on the new root, and a repeat starts from the beginning.
-#[boxed(?Send)]
-pub async fn restore<'a>(
-    from: &'a Backups,
-    backup: Option<&'a Backup>,
+pub async fn restore(
+    from: &Backups,
+    backup: Option<&Backup>,
     into: Store,
     options: &RestoreOptions,
     clock: Arc<dyn Clock>,
     records: RecordFns,
-    observe: Observer<'a>,
+    observe: Observer<'_>,
 ) -> Result<Restored, BackupError> {
     if PARTITIONS_MAX.ilog2() < options.partitions_log2 {
         let what = format!("2^{} partitions are too many", options.partitions_log2);

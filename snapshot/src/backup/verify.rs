@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, stream};
 use tako_types::{ErrorKind, PartitionId};
 
@@ -38,11 +37,10 @@ impl Backups {
     ///
     /// # Errors
     /// [`BackupError`] if the store fails. Damage is not an error, but part of the result.
-    #[boxed(?Send)]
-    pub async fn verify<'a>(
-        &'a self,
-        backup: &'a Backup,
-        observe: Observer<'a>,
+    pub async fn verify(
+        &self,
+        backup: &Backup,
+        observe: Observer<'_>,
     ) -> Result<Verified, BackupError> {
         let earlier = self.counts(backup).await?;
         let (partitions, damage) = self.count(&backup.partitions, observe).await?;

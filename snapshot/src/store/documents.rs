@@ -45,7 +45,6 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`] if the object has other content. [`StoreError::Restoring`] if the id would
     /// have to be created, but a restore is not complete. Other [`StoreError`]s of the store.
-    #[boxed]
     pub async fn cluster_id(
         &self,
         create: Option<ClusterId>,
@@ -81,7 +80,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`].
-    #[boxed]
     pub async fn origin(&self) -> Result<Option<Origin>, StoreError> {
         let path = self.path(RESTORED);
         let Some(bytes) = self.read(&path).await? else { return Ok(None) };
@@ -108,7 +106,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Restoring`] if a restore is not complete.
-    #[boxed]
     pub async fn publish_config(&self, number: u64, bytes: Bytes) -> Result<Published, StoreError> {
         self.refuse_unfinished().await?;
         self.restore_config(number, bytes).await

@@ -9,6 +9,7 @@
 mod address;
 pub mod counting;
 mod documents;
+#[cfg(any(test, feature = "testing"))]
 pub mod fault;
 mod objects;
 mod open;
@@ -16,7 +17,9 @@ mod probe;
 
 pub use counting::Counts;
 pub use documents::Published;
-pub(crate) use documents::{RESTORED, RESTORING, cluster_of, cluster_text, name_of, number_of};
+pub(crate) use documents::{RESTORED, RESTORING, cluster_of, cluster_text};
+#[cfg(any(test, feature = "testing"))]
+pub(crate) use documents::{name_of, number_of};
 pub(crate) use objects::EXPORTS;
 pub use open::StoreSettings;
 
@@ -32,6 +35,7 @@ use object_store::{ObjectStore, path::Path};
 use tako_types::ErrorKind;
 
 use counting::CountingStore;
+#[cfg(any(test, feature = "testing"))]
 use fault::FaultStore;
 
 /// An error of the object store.
@@ -182,6 +186,7 @@ impl Store {
 
     /// The same store with a fault injector in front. The counters start at zero.
     #[must_use]
+    #[cfg(any(test, feature = "testing"))]
     pub fn with_faults(&self) -> (Self, Arc<FaultStore>) {
         let fault = FaultStore::new(self.counting.inner());
         let counting = Arc::new(CountingStore::new(fault.clone()));

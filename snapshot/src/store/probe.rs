@@ -7,7 +7,6 @@
 
 use std::sync::atomic::Ordering;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{TryStreamExt, future::join_all};
 use object_store::{
@@ -36,7 +35,6 @@ impl Store {
     /// # Errors
     /// [`StoreError::Probe`] says which check failed, and what the consequence is. [`StoreError::Io`] and
     /// [`StoreError::Deadline`] if the store cannot be reached or written.
-    #[boxed]
     pub async fn probe(&self) -> Result<(), StoreError> {
         let folder = self.path(&format!("probe/{:032x}", uuid::Uuid::new_v4().as_u128()));
         let outcome = self.run_checks(&folder).await;

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, Request, header};
-use tako_checkers::{Effect, Transaction};
+use tako_checkers::{Transaction, TransactionOutcome};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -21,7 +21,8 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(12);
 const SEGMENTS: [&str; 2] = ["bank-1", "bank-2"];
-const READ: &str = "SELECT (SELECT sum(money) FROM accounts), (SELECT group_concat(id, ' ' ORDER BY place) FROM moves)";
+const READ: &str = "SELECT (SELECT sum(money) FROM accounts, pragma_integrity_check WHERE integrity_check = 'ok'), \
+    (SELECT group_concat(id, ' ' ORDER BY place) FROM moves)";
 const ACCOUNTS: usize = 8;
 const MONEY: usize = 100 * ACCOUNTS;
 /// Requests after the run until an answer must have come.
@@ -100,47 +101,52 @@ impl SqlClient {
         );
         let key = self.chance.yes(0.3).then(|| format!("move {id}"));
         let invoked_at = self.world.micros();
-        let mut effect = self.send_move(segment, &script, key.as_deref()).await;
-        if effect == Effect::Unknown(id)
+        let mut outcome = self.send_move(segment, &script, key.as_deref()).await;
+        if outcome == TransactionOutcome::Unknown(id)
             && key.is_some()
-            && let again @ Effect::Appended(..) =
+            && let again @ TransactionOutcome::Appended(..) =
                 self.send_move(segment, &script, key.as_deref()).await
         {
-            effect = again;
+            outcome = again;
         }
         self.notes.transacted(
             segment,
-            Transaction { invoked_at, returned_at: self.world.micros(), effect },
+            Transaction { invoked_at, returned_at: self.world.micros(), outcome },
         );
     }
 
-    async fn send_move(&mut self, segment: &str, script: &str, key: Option<&str>) -> Effect {
+    async fn send_move(
+        &mut self,
+        segment: &str,
+        script: &str,
+        key: Option<&str>,
+    ) -> TransactionOutcome {
         let id = self.last;
-        let (outcome, effect) = match self.ask(Some(segment), script, key).await {
+        let (name, outcome) = match self.ask(Some(segment), script, key).await {
             Ok(answer) => {
                 let text = String::from_utf8_lossy(&answer.body);
                 match text.lines().nth(1).and_then(|place| place.parse().ok()) {
                     Some(place) if answer.status == 200 => {
-                        ("answered", Effect::Appended(id, place))
+                        ("answered", TransactionOutcome::Appended(id, place))
                     }
                     _ if answer.status != 503 => {
                         self.notes.wrong(format!(
                             "{segment}: a move was answered {}: {text}",
                             answer.status
                         ));
-                        ("wrong", Effect::Unknown(id))
+                        ("wrong", TransactionOutcome::Unknown(id))
                     }
                     _ if text.contains("outcome unknown") => {
-                        ("of unknown outcome", Effect::Unknown(id))
+                        ("of unknown outcome", TransactionOutcome::Unknown(id))
                     }
-                    _ => ("refused", Effect::Refused(id)),
+                    _ => ("refused", TransactionOutcome::Refused(id)),
                 }
             }
-            Err(NoAnswer::NotSent) => ("not sent", Effect::Refused(id)),
-            Err(NoAnswer::Lost) => ("lost", Effect::Unknown(id)),
+            Err(NoAnswer::NotSent) => ("not sent", TransactionOutcome::Refused(id)),
+            Err(NoAnswer::Lost) => ("lost", TransactionOutcome::Unknown(id)),
         };
-        self.notes.count(&format!("transaction {outcome}"));
-        effect
+        self.notes.count(&format!("transaction {name}"));
+        outcome
     }
 
     /// Reads the sum and the moves of one segment, or of all. Returns `false` if no process answered.
@@ -168,11 +174,12 @@ impl SqlClient {
             if sum != MONEY.to_string() {
                 self.notes.wrong(format!("{segment}: the accounts have {sum}, not {MONEY}"));
             }
-            let effect =
-                Effect::Read(moves.split_whitespace().filter_map(|id| id.parse().ok()).collect());
+            let outcome = TransactionOutcome::Read(
+                moves.split_whitespace().filter_map(|id| id.parse().ok()).collect(),
+            );
             self.notes.transacted(
                 segment,
-                Transaction { invoked_at, returned_at: self.world.micros(), effect },
+                Transaction { invoked_at, returned_at: self.world.micros(), outcome },
             );
         }
         self.notes.count(if one.is_some() {

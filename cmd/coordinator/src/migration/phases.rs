@@ -9,8 +9,8 @@
 //! - A deployment is dropped when all records of its nodes are covered by a step.
 //!
 //! While `patient`, a migration also waits for silent nodes that these rules do not need. In the
-//! set that is being retired, it does not wait for a silent node that the file gives up. A node that
-//! answers is never given up.
+//! set that is being retired, it does not wait for a silent node that `migration.accept_loss` names.
+//! A node that answers is never given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 

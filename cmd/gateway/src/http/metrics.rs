@@ -22,7 +22,7 @@ use tako_node_core::{
 };
 use tako_telemetry::{
     Tracer,
-    metrics::{Families, Family, Kind, Labels, Measure, Sample},
+    metrics::{Families, Family, Labels, Measure, MetricKind, Sample},
     tracer,
 };
 use tako_types::config::NodeConfig;
@@ -98,13 +98,13 @@ fn write(serving: &QuorumClient, out: &mut Families) {
     ];
     let name = "tako_request_seconds";
     let help = "Time that clients' requests took at this process.";
-    let family = out.family(name, Kind::Histogram, help);
+    let family = out.family(name, MetricKind::Histogram, help);
     for (operation, latency) in latencies {
         histogram(family, label("operation", operation), latency);
     }
     let name = "tako_requests_failed_total";
     let help = "Clients' requests that ended with an error.";
-    let family = out.family(name, Kind::Counter, help);
+    let family = out.family(name, MetricKind::Counter, help);
     for (operation, latency) in latencies {
         family.add(label("operation", operation), latency.failed() as f64);
     }
@@ -165,13 +165,13 @@ fn write(serving: &QuorumClient, out: &mut Families) {
 
 fn peers(membership: &Membership, nodes: &[(&NodeConfig, Option<Lag>)], out: &mut Families) {
     let (live, offset) = ("tako_peer_live", "tako_peer_clock_offset_seconds");
-    let family = out.family(live, Kind::Gauge, "1 for a node that answers this process.");
+    let family = out.family(live, MetricKind::Gauge, "1 for a node that answers this process.");
     for (node, _) in nodes {
         let is_live = f64::from(u8::from(membership.is_live(&node.id)));
         family.add(label("node", &node.id), is_live);
     }
     let help = "How far a node's clock is off this process's.";
-    let family = out.family(offset, Kind::Gauge, help);
+    let family = out.family(offset, MetricKind::Gauge, help);
     for (node, _) in nodes {
         if let Some(peer) = membership.peer(&node.id) {
             let seconds = peer.clock_offset_micros as f64 / 1e6;
@@ -180,14 +180,14 @@ fn peers(membership: &Membership, nodes: &[(&NodeConfig, Option<Lag>)], out: &mu
     }
     let name = "tako_call_seconds";
     let help = "Time that nodes took to answer this process, where a client waited for it.";
-    let family = out.family(name, Kind::Histogram, help);
+    let family = out.family(name, MetricKind::Histogram, help);
     for (node, _) in nodes {
         if let Some(peer) = membership.peer(&node.id) {
             histogram(family, label("node", &node.id), &peer.calls);
         }
     }
     let help = "Most steps that a node's view of a partition is behind the newest.";
-    let family = out.family("tako_peer_steps_behind", Kind::Gauge, help);
+    let family = out.family("tako_peer_steps_behind", MetricKind::Gauge, help);
     for (node, lag) in nodes {
         if let Some(lag) = lag {
             family.add(label("node", &node.id), lag.steps as f64);
@@ -206,7 +206,7 @@ fn node(local: &Replica, out: &mut Families) {
     let own = engine.metrics();
     let name = "tako_votes_total";
     let help = "Answers of this replica for a key, by where the record was.";
-    let family = out.family(name, Kind::Counter, help);
+    let family = out.family(name, MetricKind::Counter, help);
     for (from, counter) in
         [("index", &own.index_hits), ("cache", &own.cache_hits), ("snapshot", &own.snapshot_reads)]
     {
@@ -239,7 +239,7 @@ fn node(local: &Replica, out: &mut Families) {
     let name = "tako_journal_commit_seconds";
     let help =
         "Time that the disk took for a group of records: written, and synced where that is done.";
-    histogram(out.family(name, Kind::Histogram, help), Vec::new(), journal.commits());
+    histogram(out.family(name, MetricKind::Histogram, help), Vec::new(), journal.commits());
     out.gauge(
         "tako_journal_failed",
         "1 after a disk error: the node acknowledges nothing.",
@@ -290,7 +290,7 @@ fn node(local: &Replica, out: &mut Families) {
     );
     let counts = engine.snapshots().store().counts();
     let name = "tako_store_requests_total";
-    let family = out.family(name, Kind::Counter, "Requests to the object store.");
+    let family = out.family(name, MetricKind::Counter, "Requests to the object store.");
     for (kind, count) in [
         ("put", counts.puts),
         ("get", counts.gets),
@@ -300,7 +300,7 @@ fn node(local: &Replica, out: &mut Families) {
         family.add(label("kind", kind), count as f64);
     }
     let name = "tako_store_bytes_total";
-    let family = out.family(name, Kind::Counter, "Bytes to and from the object store.");
+    let family = out.family(name, MetricKind::Counter, "Bytes to and from the object store.");
     for (kind, count) in [("put", counts.put_bytes), ("get", counts.get_bytes)] {
         family.add(label("kind", kind), count as f64);
     }

@@ -5,6 +5,7 @@ mod batch;
 mod body;
 mod cluster;
 mod events;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod key;
 mod lag;

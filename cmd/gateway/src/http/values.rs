@@ -1,6 +1,7 @@
 //! `/values/<key>` and `/stat/<key>`, compatible with the interface of the old Tako.
 
 mod conditions;
+#[cfg(any(test, feature = "testing"))]
 pub(super) mod fuzz;
 mod media;
 mod part;

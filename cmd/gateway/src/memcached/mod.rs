@@ -24,6 +24,7 @@ mod counters;
 mod execute;
 mod fetch;
 mod flush;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod request;
 mod stats;

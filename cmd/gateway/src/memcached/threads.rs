@@ -64,12 +64,17 @@ pub async fn serve_memcached_on_threads(
             // Writes may still go to further replicas from here, until the process ends.
             std::future::pending::<()>().await;
         };
+        let (failed, start) = oneshot::channel();
         let run = move || match Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime.block_on(serve),
-            Err(error) => tracing::error!("a thread for memcached clients cannot start: {error}"),
+            Ok(runtime) => {
+                drop(failed);
+                runtime.block_on(serve);
+            }
+            Err(error) => drop(failed.send(error)),
         };
-        match thread::Builder::new().name("memcached".into()).spawn(run) {
-            Ok(_) => ended.push(end_of_thread),
+        let spawned = thread::Builder::new().name("memcached".into()).spawn(run);
+        match spawned.and(start.await.map_or(Ok(()), Err)) {
+            Ok(()) => ended.push(end_of_thread),
             Err(error) => failure = Some(error),
         }
     }

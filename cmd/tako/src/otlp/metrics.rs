@@ -22,7 +22,7 @@ use opentelemetry_sdk::{
         data::ResourceMetrics, reader::MetricReader,
     },
 };
-use tako_telemetry::metrics::{Families, Family, Kind, Labels, Measure};
+use tako_telemetry::metrics::{Families, Family, Labels, Measure, MetricKind};
 
 use super::spans::scope;
 
@@ -88,17 +88,17 @@ fn instrument(meter: &Meter, family: &Family, latest: Latest) -> Option<Histogra
         }
     };
     match family.kind {
-        Kind::Counter => {
+        MetricKind::Counter => {
             let counter = meter.f64_observable_counter(name).with_description(help);
             let _registered = counter.with_callback(observe).build();
             None
         }
-        Kind::Gauge => {
+        MetricKind::Gauge => {
             let gauge = meter.f64_observable_gauge(name).with_description(help);
             let _registered = gauge.with_callback(observe).build();
             None
         }
-        Kind::Histogram => {
+        MetricKind::Histogram => {
             let bounds = family.samples.iter().find_map(|sample| match &sample.measure {
                 Measure::Buckets { bounds, .. } => Some(bounds.clone()),
                 Measure::Number(_) => None,

@@ -23,6 +23,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tako_flatbuf::{Record, Request, Response};
@@ -94,9 +95,9 @@ impl QuorumClient {
         let Some(record) = newest.record else { return Ok(ReadAnswer::Sure(None)) };
         let repairs = context.document.config.active_deployment().read_repair;
         let alone = context.placement().also_write.is_none();
-        let lasts = alone || !repairs || Box::pin(self.lasts(context, newest.covered_at)).await?;
+        let lasts = alone || !repairs || self.lasts(context, newest.covered_at).await?;
         if repairs && (newest.differ || !lasts) {
-            let written = Box::pin(self.write_back(context, &record, level)).await?;
+            let written = self.write_back(context, &record, level).await?;
             match written {
                 WrittenBack::Done => {}
                 WrittenBack::Overtaken => return Ok(ReadAnswer::Overtaken(record)),
@@ -108,6 +109,7 @@ impl QuorumClient {
 
     /// True if reads of the other set find the record too, on which the read set agrees; or if
     /// there is no other set.
+    #[boxed]
     async fn lasts(
         &self,
         context: &RequestContext,

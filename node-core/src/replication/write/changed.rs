@@ -9,6 +9,7 @@
 //! So a majority first promises and shows its records. The record of a conditional write names the
 //! plain write that it goes back to ([`Record::root`]), which tells the two cases apart.
 
+use async_recursion::async_recursion as boxed;
 use tako_flatbuf::Record;
 use tako_types::{Version, limits::CHANGE_TRIES_MAX};
 use tokio::time::{sleep, timeout_at};
@@ -40,7 +41,7 @@ impl QuorumClient {
         retry: &mut RetryPolicy,
     ) -> Result<Written, RequestError> {
         // Boxed, because most writes meet no conditional write and do not need it.
-        let put = Box::pin(self.put_once(sent, context, retry));
+        let put = self.put_once(sent, context, retry);
         put.await.map_err(|error| match error {
             // Replicas may hold the write from before.
             RequestError::TooFewVotes { got, need, reason } => {
@@ -50,9 +51,10 @@ impl QuorumClient {
         })
     }
 
+    #[boxed]
     async fn put_once(
         &self,
-        Sent { write, version, newest }: Sent<'_>,
+        Sent { write, version, newest }: Sent<'async_recursion>,
         mut context: RequestContext,
         retry: &mut RetryPolicy,
     ) -> Result<Written, RequestError> {

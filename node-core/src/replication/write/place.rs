@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tako_flatbuf::{PutOutcome, Record, Request, RpcError};
 use tako_types::{
@@ -225,15 +226,15 @@ impl QuorumClient {
             known: Membership::digest(&known),
         });
         // Boxed, because a write to this process alone does not need it.
-        Box::pin(self.place_at_all(context, (set, also), (put, call_time), (stamp, newer), &known))
-            .await
+        self.place_at_all(context, (set, also), (put, call_time), (stamp, newer), &known).await
     }
 
     /// The part of [`Self::place_once`] for several replicas, or for one that is not this process.
+    #[boxed]
     async fn place_at_all(
         &self,
         context: &RequestContext,
-        (set, also): (SetNeed<'_>, Option<SetNeed<'_>>),
+        (set, also): (SetNeed<'async_recursion>, Option<SetNeed<'async_recursion>>),
         (put, call_time): (Arc<Request>, Duration),
         (stamp, newer): (VersionSource, OnNewer),
         known: &[(NodeId, Incarnation)],

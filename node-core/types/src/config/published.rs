@@ -42,7 +42,9 @@ pub enum PublishedError {
     #[error("the document is damaged: {0}")]
     Json(#[from] serde_json::Error),
     /// The content does not match the hash in the epoch.
-    #[error("configuration and table have the hash {found}, the epoch says {expected}")]
+    #[error(
+        "the published configuration is damaged: its hash is {found}, not {expected}; restore an intact copy"
+    )]
     Hash {
         /// The hash in the epoch, in hex.
         expected: String,
