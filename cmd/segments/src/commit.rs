@@ -30,19 +30,18 @@ use crate::{
     deadline, detach,
     head::{Committed, apply, sign},
     image::Image,
-    load, off_the_runtime,
+    load,
     parts::{self, write},
     pool::{Lane, Lease, Ran},
     runs, unchanged,
     upkeep::Upkeep,
+    work_on_pages,
 };
 
 /// Most scripts that wait for a segment. More are refused.
 const WAITING_MAX: usize = 1_024;
 /// Most scripts of one commit.
 const BATCH_MAX: usize = 64;
-/// From this number of changed pages on, another thread compresses them.
-const APPLIED_AT_ONCE: usize = 128;
 /// A commit leaves up to this many times `head_bytes` in the head. The next one moves them while SQLite runs.
 const HEAD_SLACK: usize = 4;
 /// Pause before the next try to find out if a commit is in.
@@ -259,14 +258,12 @@ impl Segments {
             return Ok(Outcome::Done(version));
         }
         changes.retain(|number, _| *number <= count);
-        if APPLIED_AT_ONCE <= changes.len() {
-            (head, committed) = off_the_runtime(move || {
+        if !changes.is_empty() {
+            (head, committed) = work_on_pages(changes.len() * page_bytes, move || {
                 apply(&mut head, &mut committed, page_bytes, count, changes)
                     .map(|()| (head, committed))
             })
             .await??;
-        } else if !changes.is_empty() {
-            apply(&mut head, &mut committed, page_bytes, count, changes)?;
         }
         let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
         if longest.min(HEAD_SLACK * self.sizes.head_bytes) < runs::head_bytes(&head) {

@@ -448,6 +448,14 @@ fn unchanged(version: Option<Version>) -> Condition {
     version.map_or(Condition::Absent, |version| Condition::OneOf(vec![version]))
 }
 
+/// Runs work on so many bytes of pages. Little work runs at once, which also keeps a simulation repeatable.
+async fn work_on_pages<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, SegmentError> {
+    if bytes < 512 << 10 { Ok(work()) } else { off_the_runtime(work).await }
+}
+
 /// Runs work that takes long on a thread for blocking calls.
 async fn off_the_runtime<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

@@ -22,8 +22,8 @@ use crate::{
     SegmentError, SegmentId,
     head::{is_worn, pack},
     image::{Image, unpack_page},
-    off_the_runtime,
     parts::{self, AT_ONCE, Packed},
+    work_on_pages,
 };
 
 /// Sizes at which pages move, and ages at which parts are deleted. With small ones, tests reach every case
@@ -210,10 +210,8 @@ async fn renewed(
     size: usize,
 ) -> Result<Vec<(u32, Bytes)>, SegmentError> {
     let is_due = move |page: &[u8]| !is_patch(page) && is_worn(page, size);
-    if !pages.iter().any(|(_, page)| is_due(page)) {
-        return Ok(pages);
-    }
-    off_the_runtime(move || {
+    let due = pages.iter().filter(|(_, page)| is_due(page)).count();
+    work_on_pages(due * size, move || {
         for (number, page) in pages.iter_mut().filter(|(_, page)| is_due(page)) {
             *page = pack(&unpack_page(*number, page, size)?)?;
         }
@@ -297,7 +295,7 @@ async fn arrange(
 ) -> Result<(Packed, Vec<u32>), SegmentError> {
     let mut all = image.inner_of_file().await?;
     let (near, size, far) = (image.pages.clone(), image.page_bytes, image.far_numbers());
-    off_the_runtime(move || {
+    work_on_pages((near.len() + far.len()) * size, move || {
         for (number, packed) in &near {
             let page = unpack_page(*number, packed, size)?;
             if is_inner(*number, &page) {

@@ -21,7 +21,7 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(12);
 const SEGMENTS: [&str; 2] = ["bank-1", "bank-2"];
-const READ: &str = "SELECT (SELECT sum(money) FROM accounts, pragma_integrity_check WHERE integrity_check = 'ok'), \
+const READ: &str = "SELECT (SELECT sum(money) FROM accounts WHERE (SELECT * FROM pragma_integrity_check) = 'ok'), \
     (SELECT group_concat(id, ' ' ORDER BY place) FROM moves)";
 const ACCOUNTS: usize = 8;
 const MONEY: usize = 100 * ACCOUNTS;

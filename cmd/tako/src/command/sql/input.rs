@@ -33,6 +33,12 @@ const CONTINUING: [&str; 15] = [
     "PLAN",
 ];
 
+/// The text of a file or pipe. A comment needs a line feed to end, so lines that end with CR alone get one.
+pub(super) fn decoded(bytes: Vec<u8>) -> std::io::Result<String> {
+    let text = tako_types::text_of(bytes)?;
+    Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
+}
+
 /// The first word in capitals, and the rest.
 pub(super) fn first_word(text: &str) -> (String, &str) {
     let text = text.trim();
@@ -187,6 +193,11 @@ mod tests {
         {
             assert!(!needs_more(text), "{text}");
         }
+    }
+
+    #[test]
+    fn a_comment_ends_with_a_carriage_return_alone() {
+        assert_eq!(commands(&decoded(b"-- note\rselect 1\r".into()).expect("text")), ["select 1"]);
     }
 
     #[test]

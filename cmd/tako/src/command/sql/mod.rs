@@ -20,7 +20,6 @@ use std::{
 };
 
 use clap::Args;
-use tako_types::text_of;
 
 use self::{render::Style, server::Server, shell::Shell};
 use crate::{failure::Failure, security::AskArgs};
@@ -78,7 +77,7 @@ pub(crate) fn run(args: &SqlArgs) -> Result<ExitCode, Failure> {
     }
     if args.command.is_empty() {
         let mut bytes = Vec::new();
-        let text = io::stdin().read_to_end(&mut bytes).and_then(|_| text_of(bytes));
+        let text = io::stdin().read_to_end(&mut bytes).and_then(|_| input::decoded(bytes));
         shell
             .run_text(&text.map_err(|error| {
                 Failure::invalid(format!("cannot read the commands: {error}"))

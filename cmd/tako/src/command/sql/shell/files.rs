@@ -7,11 +7,10 @@ use std::{
 };
 
 use reqwest::Method;
-use tako_types::text_of;
 
 use super::{
     super::{
-        input::{commands, first_word, is_command, reads, sets_foreign_keys},
+        input::{commands, decoded, first_word, is_command, reads, sets_foreign_keys},
         render::{Printer, Style},
         screen::Screen,
         server::escaped,
@@ -30,7 +29,7 @@ fn path_of(name: &str) -> PathBuf {
 }
 
 fn read(name: &str) -> Result<String, Failure> {
-    let text = fs::read(path_of(name)).and_then(text_of);
+    let text = fs::read(path_of(name)).and_then(decoded);
     text.map_err(|error| Failure::invalid(format!("cannot read {name}: {error}")))
 }
 
