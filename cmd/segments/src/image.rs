@@ -25,7 +25,7 @@ use crate::{
 /// Parts that stay in memory after they were read, because the next pages are often in them too.
 const RECENT: usize = 16;
 /// Pages of a file that are read at once.
-const FILE_PAGES: u32 = 64;
+const FILE_PAGES: u32 = 16;
 /// Bytes of a file that are searched for inner pages at once.
 const SCAN_BYTES: usize = 4 << 20;
 
@@ -226,10 +226,11 @@ impl Image {
         match self.far.as_deref() {
             None => Ok(Pages::new()),
             Some(Far::File(file)) => {
-                let (file, last) =
-                    (file.clone(), self.count.min(number.saturating_add(FILE_PAGES)));
+                // Fixed blocks, because SQLite's check reads a file backwards.
+                let first = number - number % FILE_PAGES;
+                let (file, last) = (file.clone(), self.count.min(first + (FILE_PAGES - 1)));
                 off_the_runtime(move || {
-                    let pages = (number..=last).map(|it| Ok((it, page_in(&file, size, it)?)));
+                    let pages = (first.max(1)..=last).map(|it| Ok((it, page_in(&file, size, it)?)));
                     pages.collect()
                 })
                 .await?
@@ -422,6 +423,20 @@ pub(crate) fn unpack_page(number: u32, packed: &[u8], size: usize) -> Result<Pag
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_file_that_is_read_backwards_is_read_once() {
+        let mut reader =
+            PageReader::new(Image::of_file(Bytes::from(vec![0; 100 * 512]).into(), 512));
+        let mut read = Vec::new();
+        for number in (1..=100).rev() {
+            if !read.contains(&number) {
+                read.extend(reader.read(number).await.expect("pages").into_keys());
+            }
+        }
+        read.sort_unstable();
+        assert_eq!(read, (1..=100).collect::<Vec<u32>>());
+    }
 
     #[test]
     fn a_reader_that_goes_on_in_order_reads_more_and_more_at_once() {
