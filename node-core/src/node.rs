@@ -24,7 +24,7 @@ use tako_flatbuf::{
 };
 use tako_journal::{Blocking, Disk};
 use tako_snapshot::{Store, StoreError, Upkeep};
-use tako_types::{Clock, NodeId, limits::CALL_DEADLINE};
+use tako_types::{Clock, NodeId, config::Claim, limits::CALL_DEADLINE};
 use tokio::{runtime::Handle, sync::Notify, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -57,6 +57,8 @@ const OWN_PLACE_EVERY: Duration = Duration::from_millis(500);
 pub struct NodeOptions {
     /// Id of this node in the configuration.
     pub id: NodeId,
+    /// The place of a node that joins by itself.
+    pub claim: Option<Claim>,
     /// Folder for all of the process's files.
     pub var: PathBuf,
     /// Source of configurations.
@@ -275,7 +277,16 @@ impl Node {
         let replica = Replica::new(engine.clone(), config.clone(), membership, identity.clone());
         engine.follow(None, &config.current());
         let followed = engine.clone();
-        config.before_change(move |old, new| followed.follow(Some(old), new));
+        let replaced = CancellationToken::new();
+        let (claim, on_replaced) = (options.claim.clone(), replaced.clone());
+        config.before_change(move |old, new| {
+            followed.follow(Some(old), new);
+            if claim.as_ref().is_some_and(|it| new.node(&it.node.id).is_some() && !new.grants(it)) {
+                // Another machine has the id now, and gets the writes for it.
+                new.partitions().for_each(|p| followed.set_recovered(p, false));
+                on_replaced.cancel();
+            }
+        });
         let background = CancellationToken::new();
         let snapshotter =
             Snapshotter::new(replica_client.clone(), engine.clone(), background.clone());
@@ -310,7 +321,7 @@ impl Node {
             background,
             rpc: CancellationToken::new(),
             folder,
-            replaced: CancellationToken::new(),
+            replaced,
             address: configured.rpc_address.clone(),
         })
     }
@@ -423,9 +434,27 @@ impl Node {
         self.stop().await;
     }
 
+    /// True for the only node of a deployment with `buckets: join`. The cluster sleeps when it has drained.
+    #[must_use]
+    pub fn is_last(&self) -> bool {
+        let current = self.config.current();
+        current.config.active_deployment().automatic.copies.is_some()
+            && current.nodes().all(|node| node.id == *self.replica.engine().node())
+    }
+
+    /// True if the object store has every record of this node.
+    #[must_use]
+    pub fn is_covered(&self) -> bool {
+        self.replica.held().into_iter().all(|p| self.replica.engine().may_leave(p).is_some())
+    }
+
     async fn cover_all(&self) {
         let engine = self.replica.engine().clone();
+        let is_last = self.is_last();
         for p in self.replica.held() {
+            while is_last && !engine.partition_status(p).quiet {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
             while engine.partition_status(p).uncovered > 0 {
                 let first = self.snapshotter.first_in_line(p);
                 let asked = self

@@ -207,6 +207,9 @@ impl ReplicaClient {
         request: &Request,
     ) -> Result<Response, RpcError> {
         let Some(address) = document.rpc_address(node) else {
+            if document.node(node).is_some() {
+                return Err(RpcError::nothing_done("the cluster sleeps until a node joins"));
+            }
             let text = format!("{node} is not in configuration {}", document.epoch);
             return Err(RpcError::new(ErrorKind::StaleEpoch, text));
         };

@@ -49,6 +49,8 @@ class MetadataService(http.server.BaseHTTPRequestHandler):
 
     ANSWERS = {
         "/latest/meta-data/instance-id": "i-0abc",
+        "/latest/meta-data/local-hostname": "ip-10-0-0-7.ec2.internal",
+        "/latest/meta-data/placement/availability-zone": "eu-central-1b",
         "/latest/meta-data/iam/security-credentials/": "tako-node",
         "/latest/meta-data/iam/security-credentials/tako-node": json.dumps(ROLE),
     }
@@ -267,6 +269,11 @@ class Boot(unittest.TestCase):
         )
         self.assertEqual(self.run_boot().returncode, 0, "a second start must succeed like the first")
 
+    def test_tells_a_joining_node_its_name_and_zone(self):
+        self.run_boot(leave={"group": "shop-node", "hook": "left"})
+        environment = (self.root / "etc/tako/env").read_text()
+        self.assertIn("TAKO_HOST=ip-10-0-0-7.ec2.internal\nTAKO_ZONE=eu-central-1b\n", environment)
+
     def test_runs_no_binary_with_another_digest(self):
         other = {"name": "tako", "url": "s3://releases/tako/v1/tako", "sha256": "0" * 64}
         done = self.run_boot(binary=other)
@@ -373,7 +380,7 @@ class Launch(unittest.TestCase):
             self.assertEqual(told["LifecycleActionResult"], "CONTINUE")
 
             again = run(proxy.server_port)
-            self.assertIn("autoscaling has no launch to end", again.stderr)
+            self.assertIn("autoscaling has no hook to end", again.stderr)
 
 
 class Disk(unittest.TestCase):

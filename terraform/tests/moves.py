@@ -42,7 +42,7 @@ class Cluster:
         text = re.sub(r"\b([cn]\d+)\.[a-z-]+\.internal\b", lambda m: self.addresses[m.group(1)], text)
         return re.sub(r"s3://[\w/-]+", f"file://{self.work}/store", text)
 
-    def start(self, member):
+    def start(self, member, env=None):
         files = {f["path"]: f["content"] for f in yaml.safe_load(self.user_data[member])["write_files"]}
         role = json.loads(files["/etc/tako/boot.json"])["role"]
         unit = files[f"/etc/systemd/system/tako-{role}.service"]
@@ -50,11 +50,12 @@ class Cluster:
         line = re.sub(r" --(tls|tokens) \S+", "", self.here(line))
         folder = self.work / member
         folder.mkdir(exist_ok=True)
+        line = line.replace("/usr/local/lib/", f"{folder}/usr/local/lib/")
         words = [w.replace("/var/lib/tako", str(folder)) for w in line.split()]
         if role == "coordinator":
             shutil.copy(self.configurations["made"], folder / "cluster.yaml")
         with (self.work / f"{member}.log").open("a") as log:
-            self.processes[member] = subprocess.Popen([self.tako, *words], stdout=log, stderr=log)
+            self.processes[member] = subprocess.Popen([self.tako, *words], stdout=log, stderr=log, env=env)
 
     def stop(self, member, how=signal.SIGTERM):
         process = self.processes.pop(member)

@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    ConfigStore, CoordinatorError,
+    ConfigStore, CoordinatorError, NodeGroup, Nodes, automatic,
     backups::{self, Schedule},
     files::Files,
     http::{self, Document},
@@ -49,6 +49,8 @@ pub struct CoordinatorOptions {
     pub store: Option<Arc<dyn ConfigStore>>,
     /// Store and clock for the configuration's backup rules; `None` makes no backups.
     pub backups: Option<Schedule>,
+    /// The machines that follow `autoscale`; with `None`, the wanted number is only shown.
+    pub node_group: Option<Arc<dyn NodeGroup>>,
     /// Interval between two looks at the file.
     pub watch_interval: Duration,
     /// Interval between two requests to the store for configurations of other coordinators.
@@ -80,6 +82,7 @@ impl CoordinatorOptions {
             bind: None,
             store: None,
             backups: None,
+            node_group: None,
             watch_interval: Duration::from_secs(1),
             store_interval: Duration::from_secs(30),
             network,
@@ -97,6 +100,9 @@ pub struct Coordinator {
     reload: Arc<Notify>,
     backups: Option<Schedule>,
     more_routes: Router,
+    node_group: Option<Arc<dyn NodeGroup>>,
+    /// Connections for watching the nodes, which no migration delays.
+    nodes: Nodes,
 }
 
 impl Coordinator {
@@ -117,10 +123,20 @@ impl Coordinator {
         let (text, config) =
             read_at_rest(&options, &files, found.newest.as_ref(), text, config).await?;
         let (backups, more_routes) = (options.backups.clone(), options.more_routes.clone());
+        let (node_group, nodes) =
+            (options.node_group.clone(), Nodes::new(options.network.clone(), &options.id));
         let publisher = Publisher::start(options, files, &found, &text, &config).await?;
         let epoch = publisher.shared().document.borrow().published.epoch;
         tracing::info!(%epoch, address = listener.address(), "coordinator ready");
-        Ok(Self { listener, publisher, reload: Arc::default(), backups, more_routes })
+        Ok(Self {
+            listener,
+            publisher,
+            reload: Arc::default(),
+            backups,
+            more_routes,
+            node_group,
+            nodes,
+        })
     }
 
     /// The address on which it listens.
@@ -157,10 +173,14 @@ impl Coordinator {
         let router = http::router(self.publisher.shared()).merge(self.more_routes);
         let stop = CancellationToken::new();
         let backups = backups::run(self.backups.take(), self.publisher.shared());
+        let observing = automatic::watch::run(self.nodes, self.publisher.shared());
+        let scaling = automatic::scale::run(self.node_group, self.publisher.shared());
         let watching = async {
             tokio::select! {
                 () = self.publisher.watch(&self.reload) => {}
                 () = backups => {}
+                () = observing => {}
+                () = scaling => {}
                 () = shutdown => {}
             }
             stop.cancel();

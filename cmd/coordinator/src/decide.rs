@@ -20,6 +20,7 @@ use tako_types::config::{Config, ConfigError, Migration, Phase, Published, check
 
 use crate::{
     CoordinatorError,
+    automatic::rebase::rebase,
     migration::order::{Order, leaving, order},
 };
 
@@ -129,6 +130,7 @@ fn wanted(
         no_loss(file)?;
         return Ok((file.clone(), begun(file)));
     };
+    let file = &rebase(document, file)?;
     let (Some(migration), Some(order)) = (&document.migration, order(document, file)?) else {
         check_change(&document.config, file)?;
         // An ended migration may leave `accept_loss` in the file. It is refused only with the next

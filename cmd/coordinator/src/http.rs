@@ -1,4 +1,4 @@
-//! The coordinator's HTTP answers: `/configuration`, `/healthz`, `/status`, `/metrics`.
+//! The coordinator's HTTP answers: `/configuration`, `/healthz`, `/status`, `/metrics`, `/reports`.
 //!
 //! Reads are answered from memory. They need no file, no store, and no lock that is held for long.
 //! Updates (`PUT /configuration`) are in `config_update.rs`.
@@ -14,7 +14,7 @@ use axum::{
     extract::{DefaultBodyLimit, State},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
-    routing::get,
+    routing::{get, post},
 };
 use bytes::Bytes;
 use serde_json::json;
@@ -25,9 +25,18 @@ use tokio::{
 };
 
 use crate::{
+    automatic::{
+        report::{self, Reply, Report},
+        roster::Roster,
+        scale::Advice,
+    },
     config_update::{self, BODY_BYTES_MAX, ConfigUpdate},
+    decide::Numbering,
     metrics,
 };
+
+/// Several times the size of a report.
+const REPORT_BYTES_MAX: usize = 4 << 10;
 
 /// A published configuration, with its encoded bytes.
 #[derive(Debug)]
@@ -59,6 +68,11 @@ pub(crate) struct Shared {
     pub(crate) progress: Arc<watch::Sender<Option<Progress>>>,
     /// Queue of updates to the configuration file.
     pub(crate) orders: mpsc::Sender<ConfigUpdate>,
+    /// True if other coordinators may share a store with this one.
+    pub(crate) has_store: bool,
+    pub(crate) roster: Arc<parking_lot::Mutex<Roster>>,
+    /// The latest result of `autoscale`, at the master.
+    pub(crate) advice: Arc<watch::Sender<Option<Advice>>>,
 }
 
 /// The progress of a migration.
@@ -83,6 +97,8 @@ pub(crate) struct Troubles {
     store: Option<String>,
     migration: Option<String>,
     backups: Option<String>,
+    automatic: Option<String>,
+    autoscale: Option<String>,
 }
 
 /// The source of an error.
@@ -96,11 +112,16 @@ pub(crate) enum Source {
     Migration,
     /// Backups by the configuration's rules.
     Backups,
+    /// Beginning an automatic move.
+    Automatic,
+    /// Setting the number of machines.
+    Autoscale,
 }
 
 impl Source {
     /// All sources, in the order in which `last_error` checks them.
-    pub(crate) const ALL: [Self; 4] = [Self::File, Self::Store, Self::Migration, Self::Backups];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::File, Self::Store, Self::Migration, Self::Backups, Self::Automatic, Self::Autoscale];
 
     /// The label in the metrics.
     pub(crate) fn as_str(self) -> &'static str {
@@ -109,6 +130,8 @@ impl Source {
             Self::Store => "store",
             Self::Migration => "migration",
             Self::Backups => "backups",
+            Self::Automatic => "automatic",
+            Self::Autoscale => "autoscale",
         }
     }
 }
@@ -120,11 +143,22 @@ impl Troubles {
             Source::Store => &mut self.store,
             Source::Migration => &mut self.migration,
             Source::Backups => &mut self.backups,
+            Source::Automatic => &mut self.automatic,
+            Source::Autoscale => &mut self.autoscale,
         }
     }
 }
 
 impl Shared {
+    pub(crate) fn roster(&self) -> parking_lot::MutexGuard<'_, Roster> {
+        self.roster.lock()
+    }
+
+    /// The master, if it is another coordinator.
+    pub(crate) fn other_master<'a>(&self, document: &'a Published) -> Option<&'a str> {
+        Numbering { id: &self.id, shared: self.has_store }.other_master(&document.config)
+    }
+
     /// Records an error of a source, or its end. Returns true if this is a change.
     pub(crate) fn note(&self, source: Source, trouble: Option<String>) -> bool {
         let mut troubles = self.troubles.lock().unwrap_or_else(PoisonError::into_inner);
@@ -137,12 +171,17 @@ impl Shared {
     /// The answer to `GET /status` while `document` is in force.
     pub(crate) fn status(&self, document: &Published) -> serde_json::Value {
         let epoch = document.epoch;
+        let replaced = document.config.active_deployment().away().map(|node| &node.id);
         json!({
             "id": &*self.id,
             "epoch": { "number": epoch.number, "sha256": hex(&epoch.sha256) },
             "active_deployment": document.config.active,
             "master": document.config.master(),
             "migration": migration(self, document),
+            "replaced": replaced.collect::<Vec<_>>(),
+            "automatic_move_blocked": self.roster().blocked,
+            "asleep": document.is_asleep(),
+            "autoscale": *self.advice.borrow(),
             "warnings": document.config.warnings(),
             "last_error": self.last_error(),
         })
@@ -172,6 +211,7 @@ pub(crate) fn router(shared: Shared) -> Router {
     let limit = DefaultBodyLimit::max(BODY_BYTES_MAX);
     Router::new()
         .route("/configuration", get(configuration).put(config_update::put).layer(limit))
+        .route(report::PATH, post(on_report).layer(DefaultBodyLimit::max(REPORT_BYTES_MAX)))
         .route("/healthz", get(async || "ok\n"))
         .route("/status", get(status))
         .route("/metrics", get(counted))
@@ -193,6 +233,23 @@ async fn configuration(State(shared): State<Shared>, headers: HeaderMap) -> Resp
     }
     let kind = [(header::CONTENT_TYPE, "application/json")];
     (about, kind, document.bytes.clone()).into_response()
+}
+
+async fn on_report(State(shared): State<Shared>, body: Bytes) -> Response {
+    let report: Report = match serde_json::from_slice(&body) {
+        Ok(report) => report,
+        Err(error) => {
+            return (StatusCode::BAD_REQUEST, format!("invalid report: {error}\n")).into_response();
+        }
+    };
+    let document = shared.document.borrow().clone();
+    let document = &document.published;
+    let reply =
+        match shared.other_master(document).and_then(|id| document.config.coordinators.get(id)) {
+            Some(master) => Reply { master: Some(master.to_string()), ..Reply::default() },
+            None => shared.roster().on_report(document, report),
+        };
+    Json(reply).into_response()
 }
 
 async fn status(State(shared): State<Shared>) -> Json<serde_json::Value> {
@@ -217,6 +274,7 @@ fn migration(shared: &Shared, document: &Published) -> serde_json::Value {
     json!({
         "phase": migration.phase.as_str(),
         "other": migration.other,
+        "automatic": document.moves_by_itself(),
         "goal": goal,
         "accept_loss": gives_up,
         "waits_for": now.map(|progress| &progress.waits_for),

@@ -10,6 +10,7 @@
 //! - A file that names another deployment starts a migration. `migration` asks the nodes over RPC,
 //!   and publishes several configurations, one for each phase.
 //! - After another coordinator has published, the file is ignored until it changes (`file_authority`).
+//! - `automatic` begins migrations by itself, when nodes fall silent, join or leave. [`Member`] is their side.
 //! - A [`BackupStore`] makes the backups that the configuration asks for.
 //!
 //! The caller passes the network, the disk, the store and the threads for blocking work in
@@ -17,6 +18,7 @@
 //! configurations). Called by: `cmd/tako`, `tests/sim`. Commands use [`Nodes`] to ask the nodes
 //! before they change the configuration.
 
+mod automatic;
 mod backups;
 mod config_update;
 mod coordinator;
@@ -25,15 +27,23 @@ mod error;
 mod file_authority;
 mod files;
 mod http;
+mod member;
 mod metrics;
 mod migration;
 mod publish;
 mod publisher;
+mod safe;
 mod server;
 mod store;
 
+pub use automatic::{
+    report::{Machine, Resources},
+    scale::NodeGroup,
+};
 pub use backups::{BackupStore, RECORDS, Schedule, ScheduledBackups, step_all};
 pub use coordinator::{Coordinator, CoordinatorOptions, InForce};
 pub use error::CoordinatorError;
+pub use member::{Member, Meter, Ticket};
 pub use migration::standings::{FOREIGN, Nodes, Standings, cluster_of, is_foreign};
+pub use safe::{Verdict, listed, verdict};
 pub use store::{ConfigStore, Created, StoreError};

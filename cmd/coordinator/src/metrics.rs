@@ -23,6 +23,26 @@ pub(crate) fn families(shared: &Shared, document: &Published) -> Families {
         "Since when the phase of a migration is being carried out here; 0 without.",
         waits.map_or(0.0, |since| since.as_secs_f64()),
     );
+    let away = document.config.active_deployment().away().count();
+    out.gauge(
+        "tako_replaced_nodes",
+        "Configured nodes whose partitions others have taken.",
+        away as f64,
+    );
+    out.counter(
+        "tako_automatic_moves_total",
+        "Moves that this coordinator began by itself.",
+        shared.roster().moves,
+    );
+    let help = "1 while a node should be added or removed, but that is not possible.";
+    out.gauge("tako_automatic_move_blocked", help, flag(shared.roster().blocked.is_some()));
+    let present = || document.config.active_deployment().nodes().count();
+    let wanted = shared.advice.borrow().as_ref().map_or_else(present, |advice| advice.wanted);
+    out.gauge(
+        "tako_wanted_nodes",
+        "Nodes that autoscale asks for; without it, the active ones.",
+        wanted as f64,
+    );
     let help = "1 while something is wrong there; GET /status says what.";
     let troubles = out.family("tako_coordinator_trouble", MetricKind::Gauge, help);
     for source in Source::ALL {

@@ -18,39 +18,35 @@
 //! change that was refused because another coordinator is the master. It is not applied if this
 //! coordinator becomes the master later.
 
+mod automatic;
+mod drive;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use tako_node_core::configuration::log_changes;
 use tako_types::{
     NodeId,
     config::{Config, Migration, Published},
 };
 use tokio::{
     sync::{Notify, mpsc, watch},
-    time::{Instant, MissedTickBehavior, interval, timeout},
+    time::{Instant, MissedTickBehavior, interval},
 };
 
 use crate::{
     CoordinatorError, CoordinatorOptions, Created,
+    automatic::rebase::rebase,
     config_update::{ConfigUpdate, MARK, Refusal, WAITING_MAX},
     decide::{Decision, Numbering, decide},
     file_authority::FileAuthority,
     files::Files,
-    http::{Document, Progress, Shared, Source},
-    migration::{
-        order::order,
-        phases::{MigrationState, Next, next},
-        standings::Nodes,
-    },
+    http::{Document, Shared, Source},
+    migration::standings::Nodes,
     publish::{Found, Only, Wanted, into_document, lay_out, parse, publish, warn},
 };
 
 /// Interval between two requests for the nodes' status during a migration.
 const DRIVE_EVERY: Duration = Duration::from_millis(250);
-/// Longest time that a phase waits for nodes that the rules do not need.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Longest wait for steps. Updates wait meanwhile, and a command gives an update 40 s. The next
-/// round asks again. A node completes a step even if the coordinator no longer waits for it.
-const STEPS_MAX: Duration = Duration::from_secs(10);
 
 /// The result of a look at the file or the store.
 enum PollResult {
@@ -172,6 +168,9 @@ impl Publisher {
             troubles: Arc::default(),
             progress: Arc::default(),
             orders: order,
+            has_store: options.store.is_some(),
+            roster: Arc::default(),
+            advice: Arc::default(),
         };
         let _is_news = shared.note(Source::File, refused);
         let nodes = Nodes::new(options.network.clone(), &options.id);
@@ -204,6 +203,8 @@ impl Publisher {
         let mut look = interval(self.options.watch_interval.max(least));
         let mut ask = interval(self.options.store_interval.max(least));
         let mut drive = interval(DRIVE_EVERY);
+        let mut adjust = interval(DRIVE_EVERY);
+        adjust.set_missed_tick_behavior(MissedTickBehavior::Delay);
         drive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -217,6 +218,11 @@ impl Publisher {
                     // After a long round, a waiting update comes before the next round.
                     drive.reset();
                     (Source::Migration, driven)
+                }
+                _ = adjust.tick() => {
+                    let adjusted = self.adjust().await;
+                    adjust.reset();
+                    (Source::Automatic, adjusted)
                 }
                 Some(ordered) = self.orders.recv() => {
                     (Source::File, self.answer(ordered).await)
@@ -389,74 +395,8 @@ impl Publisher {
         Numbering { id: &self.options.id, shared: self.options.store.is_some() }
     }
 
-    fn is_moving(&self) -> bool {
-        let in_force = self.sender.borrow();
-        in_force.published.migration.is_some() || self.shared.progress.borrow().is_some()
-    }
-
-    /// Takes the running migration one step further, if the nodes are ready.
-    async fn drive(&mut self) -> Result<PollResult, CoordinatorError> {
-        let in_force = self.sender.borrow().clone();
-        let document = &in_force.published;
-        // Only the master carries out migrations.
-        if self.numbering().other_master(&document.config).is_some() {
-            self.shared.progress.send_replace(None);
-            return Ok(PollResult::Nothing);
-        }
-        let number = document.epoch.number;
-        let refused = |error| CoordinatorError::Config {
-            path: self.options.config_path.clone(),
-            source: Box::new(error),
-        };
-        let Some(order) = order(document, &self.file).map_err(refused)? else {
-            self.shared.progress.send_replace(None);
-            self.away.clear();
-            return Ok(PollResult::Settled);
-        };
-        let since = match &*self.shared.progress.borrow() {
-            Some(progress) if progress.number == number => progress.since,
-            _ => Instant::now(),
-        };
-        let standings = self.nodes.standings(document).await;
-        self.away.retain(|node, _| !standings.contains_key(node));
-        for node in document.nodes().filter(|node| !standings.contains_key(&node.id)) {
-            self.away.entry(node.id.clone()).or_insert_with(Instant::now);
-        }
-        let long_away = self.away.iter().filter(|(_, since)| PATIENCE <= since.elapsed());
-        let long_away = &long_away.map(|(node, _)| node.clone()).collect();
-        let patient = since.elapsed() < PATIENCE;
-        let (file, standings) = (&self.file, &standings);
-        let next = next(&MigrationState {
-            in_force: document,
-            file,
-            order,
-            standings,
-            patient,
-            long_away,
-        });
-        let progress = |waits_for: Vec<String>| {
-            let (goal, gives_up) = (order.as_str(), file.accept_loss.clone());
-            let progress = Progress { number, since, goal, waits_for, gives_up };
-            self.shared.progress.send_replace(Some(progress));
-        };
-        match next {
-            Next::Hold => progress(Vec::new()),
-            Next::Wait(reasons) => progress(reasons),
-            Next::Steps(steps) => {
-                progress(vec![format!("a step of {} partitions", steps.len())]);
-                // The next round asks again for steps that were not complete in time.
-                let _in_time = timeout(STEPS_MAX, self.nodes.steps(document, steps)).await;
-            }
-            Next::Publish(config, migration) => {
-                progress(Vec::new());
-                self.publish_next(&in_force, *config, migration).await?;
-            }
-        }
-        Ok(PollResult::Settled)
-    }
-
-    /// Publishes the next configuration of a migration. If another coordinator has used the number,
-    /// follows that one instead.
+    /// Publishes the next configuration that no file asks for. If another coordinator has used the
+    /// number, follows that one instead.
     async fn publish_next(
         &mut self,
         in_force: &Arc<Document>,
@@ -474,7 +414,10 @@ impl Publisher {
         }
         self.files.keep(&document).await?;
         let phase = document.published.migration.as_ref().map_or("ended", |it| it.phase.as_str());
-        tracing::info!(epoch = %document.published.epoch, phase, "migration");
+        if in_force.published.migration != document.published.migration {
+            tracing::info!(epoch = %document.published.epoch, phase, "migration");
+        }
+        log_changes(&in_force.published, &document.published);
         self.sender.send_replace(document);
         Ok(())
     }
@@ -563,7 +506,8 @@ fn review(
     let published = &in_force.published;
     let numbering = Numbering { id: &options.id, shared: options.store.is_some() };
     let is_master = numbering.other_master(&published.config).is_none();
-    let is_same = published.config.sha256() == file.sha256();
+    let is_same =
+        rebase(published, file).is_ok_and(|file| published.config.sha256() == file.sha256());
     match decide(Some(published), file, &options.config_path, numbering)? {
         Decision::Keep if is_same || !is_master => Ok(()),
         _ => Err(CoordinatorError::Superseded { in_force: published.epoch.number }),

@@ -12,6 +12,7 @@ use tako_types::config::Address;
 use crate::{
     cluster::ClusterArgs,
     command::{
+        autoscale::AutoscaleArgs,
         bench::BenchCommandArgs,
         check::CheckArgs,
         completions::{CompletionsArgs, ManArgs},
@@ -71,6 +72,8 @@ pub(crate) enum Command {
     Migrate(MigrateArgs),
     /// Add, remove and replace nodes; back up, restore and scrub a cluster
     Ctl(CtlArgs),
+    /// Show the number of nodes that the load asks for
+    Autoscale(AutoscaleArgs),
     /// Measure a cluster's speed, and verify every answer
     Bench(Box<BenchCommandArgs>),
     /// Make certificates for the processes of a cluster
@@ -99,10 +102,10 @@ pub(crate) struct ConfigSourceArgs {
 }
 
 impl ConfigSourceArgs {
-    pub(crate) fn source(self) -> ConfigSource {
-        match self.config {
-            Some(file) => ConfigSource::File(file),
-            None => ConfigSource::Coordinators(self.coordinator),
+    pub(crate) fn source(&self) -> ConfigSource {
+        match &self.config {
+            Some(file) => ConfigSource::File(file.clone()),
+            None => ConfigSource::Coordinators(self.coordinator.clone()),
         }
     }
 }

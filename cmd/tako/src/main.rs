@@ -109,6 +109,7 @@ fn run(arguments: Arguments, events: Arc<EventLog>) -> Result<ExitCode, Failure>
             Command::Check(args) => command::check::run(&args),
             Command::Migrate(args) => command::migrate::run(args).await,
             Command::Ctl(args) => command::ctl::run(args).await,
+            Command::Autoscale(args) => command::autoscale::run(args).await,
             Command::Bench(args) => command::bench::run(*args).await,
             Command::Tls(args) => command::tls::run(&args),
             Command::Token(args) => command::token::run(&args),

@@ -117,3 +117,22 @@ fn read_partitions(table: GossipMessage<'_>) -> Result<Vec<PartitionGossip>, Wir
         })
         .collect())
 }
+
+impl GossipState {
+    /// The state of a process that only asks. It has an id that no node can have.
+    #[must_use]
+    pub fn of_observer() -> Self {
+        Self {
+            node: tako_types::NodeId::new("?"),
+            incarnation: Incarnation(0),
+            state: NodeState::Starting,
+            clock_micros: 0,
+            epoch: Default::default(),
+            load: 0,
+            known: Vec::new(),
+            partitions: Vec::new(),
+            heard: Vec::new(),
+            http_port: 0,
+        }
+    }
+}

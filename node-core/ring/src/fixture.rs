@@ -45,6 +45,7 @@ pub(crate) fn deployment(names: &[(String, f64)], k: usize) -> Deployment {
         buckets_per_key: k,
         points_per_bucket: 120,
         consistency: Consistency::Quorum,
+        automatic: Default::default(),
         buckets,
     }
 }

@@ -5,7 +5,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use tako_types::config::{Config, Deployment, Migration, Published, PublishedError, Table};
+use tako_types::{
+    NodeId,
+    config::{Config, Deployment, Migration, Published, PublishedError, Table},
+};
 
 use crate::{table, table_after, zones::Zones};
 
@@ -43,6 +46,11 @@ pub fn publish_migration(
         .map(|deployment| {
             let rows = match in_force.map(|published| base(published, &deployment.name)) {
                 None => table(deployment, config.partitions),
+                Some((before, rows))
+                    if before.name != deployment.name && before.origin() == deployment.origin() =>
+                {
+                    table_by_nodes(before, rows, deployment, config.partitions)
+                }
                 Some((before, rows)) => table_after(before, rows, deployment, config.partitions),
             };
             // A deployment has at most 1,024 buckets.
@@ -51,6 +59,33 @@ pub fn publish_migration(
         })
         .collect();
     Published::new(number, config, tables, migration)
+}
+
+/// Like [`table_after`], for an automatic move. It renames buckets, so they are matched by their nodes.
+fn table_by_nodes(
+    before: &Deployment,
+    rows: &Table,
+    deployment: &Deployment,
+    partitions: u32,
+) -> Vec<Vec<usize>> {
+    if deployment.buckets.iter().any(|bucket| 1 < bucket.nodes.len()) {
+        return table(deployment, partitions);
+    }
+    let mut flat = before.flattened();
+    let position =
+        |id: &NodeId| flat.buckets.partition_point(|it| it.name.as_str() < id.as_str()) as u16;
+    let row = |row: &Vec<u16>| {
+        let nodes = row.iter().flat_map(|index| &before.buckets[usize::from(*index)].nodes);
+        nodes.map(|node| position(&node.id)).collect()
+    };
+    let rows: Table = rows.iter().map(row).collect();
+    for bucket in &mut flat.buckets {
+        let same = deployment.buckets.iter().find(|it| it.nodes[0].id == bucket.nodes[0].id);
+        bucket.name = same.map(|it| it.name.clone()).unwrap_or_default();
+    }
+    // Buckets of different sizes give rows of different lengths, which must not count as the same layout.
+    flat.buckets_per_key = rows.iter().map(Vec::len).min().unwrap_or(0);
+    table_after(&flat, &rows, deployment, partitions)
 }
 
 /// The table that the deployment `name` starts from: its own one in force, otherwise that of the

@@ -8,6 +8,7 @@
 //! The process runs from the configuration on its disk and needs no coordinator.
 
 pub mod config_store;
+mod events;
 mod source;
 mod succession;
 mod watch;
@@ -22,8 +23,9 @@ use std::{
 };
 
 pub use config_store::newest_kept;
+pub use events::log_changes;
 use parking_lot::Mutex;
-pub use source::{ConfigSource, SourceError, fetch_store, load_file};
+pub use source::{ConfigSource, SourceError, ask_coordinator, fetch_store, load_file};
 use tako_journal::Disk;
 use tako_types::{
     Epoch,
@@ -152,6 +154,7 @@ impl ConfigCell {
                     observer(&current, &offered);
                 }
                 tracing::info!(epoch = %offered.epoch, "configuration adopted");
+                events::log_changes(&current, &offered);
                 self.current.send_replace(offered);
             }
             Ok(newer)

@@ -5,7 +5,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Collected, Empty, Limited};
+use http_body_util::{BodyExt, Collected, Full, Limited};
 use hyper_util::rt::TokioIo;
 use tako_flatbuf::Network;
 use tako_ring::publish;
@@ -91,7 +91,7 @@ pub(super) async fn fetch_coordinator(
     previous: Option<&Published>,
 ) -> Result<Published, SourceError> {
     let failed = |reason: String| SourceError::Coordinator { address: address.to_owned(), reason };
-    let bytes = timeout(FETCH_DEADLINE, http_get(network, address, "/configuration"))
+    let bytes = timeout(FETCH_DEADLINE, ask_coordinator(network, address, "/configuration", None))
         .await
         .map_err(|_| failed(format!("no answer within {FETCH_DEADLINE:?}")))?
         .map_err(failed)?;
@@ -101,15 +101,25 @@ pub(super) async fn fetch_coordinator(
     Published::decode(&bytes).map_err(|error| failed(error.to_string()))
 }
 
-/// The body of a plain HTTP answer, or an error text.
-async fn http_get(network: &dyn Network, address: &str, path: &str) -> Result<Bytes, String> {
+/// Sends a GET, or a POST with `body`, and returns the body of the answer. The caller sets the deadline.
+///
+/// # Errors
+/// The reason in words, also for a status other than 2xx.
+pub async fn ask_coordinator(
+    network: &dyn Network,
+    address: &str,
+    path: &str,
+    body: Option<Bytes>,
+) -> Result<Bytes, String> {
     let stream = network.connect(address).await.map_err(|error| error.to_string())?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| error.to_string())?;
-    let request = hyper::Request::get(path)
+    let request = hyper::Request::builder()
+        .method(if body.is_some() { "POST" } else { "GET" })
+        .uri(path)
         .header(hyper::header::HOST, address)
-        .body(Empty::<Bytes>::new())
+        .body(Full::new(body.unwrap_or_default()))
         .map_err(|error| error.to_string())?;
     let exchange = async move {
         let response = sender.send_request(request).await.map_err(|error| error.to_string())?;

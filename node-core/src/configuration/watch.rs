@@ -20,6 +20,8 @@ use super::{
 };
 
 const EVERY: Duration = Duration::from_secs(3);
+/// The interval while the cluster sleeps. Requests wait then, and no node can tell of a change.
+const ASLEEP_EVERY: Duration = Duration::from_millis(500);
 
 /// Watches the source of configurations; see the module.
 pub struct ConfigWatcher {
@@ -65,9 +67,22 @@ impl ConfigWatcher {
                     address: "(none)".to_owned(),
                     reason: "no coordinator is known; give --coordinator or --config".to_owned(),
                 });
+                // Other coordinators learn of a change late, so the search goes on to the master.
+                let master =
+                    previous.and_then(|it| it.config.coordinators.get(it.config.master()?));
+                let mut master = master.map(ToString::to_string);
                 for address in addresses {
-                    last = fetch_coordinator(&*self.network, &address, previous).await;
-                    if last.is_ok() {
+                    let is_master = master.take_if(|master| *master == address).is_some();
+                    if last.is_ok() && !is_master {
+                        continue;
+                    }
+                    last = match (last, fetch_coordinator(&*self.network, &address, previous).await)
+                    {
+                        (Ok(known), Err(_)) => Ok(known),
+                        (_, fetched) => fetched,
+                    };
+                    let number = |document: &Published| document.epoch.number;
+                    if previous.map(number) < last.as_ref().ok().map(number) {
                         break;
                     }
                 }
@@ -124,6 +139,7 @@ impl ConfigWatcher {
                 () = shutdown.cancelled() => return,
                 () = look.notified() => {}
                 _ = ticks.tick() => {}
+                () = tokio::time::sleep(ASLEEP_EVERY), if cell.current().is_asleep() => {}
             }
             match self.fetch(Some(&cell.current())).await {
                 Ok(document) => {

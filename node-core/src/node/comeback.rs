@@ -16,8 +16,11 @@ impl Node {
     /// above it.
     fn closed_below(&self) -> Option<Incarnation> {
         let engine = self.replica.engine();
-        let mine = self.config.current().partitions_of(engine.node());
-        let known = mine
+        let current = self.config.current();
+        current.node(engine.node())?;
+        let known = self
+            .replica
+            .held()
             .into_iter()
             .filter_map(|p| Some(engine.view(p)?.meta.coverage.get(engine.node())?.0))
             .max()?;

@@ -35,7 +35,7 @@ impl Configured {
         let (config, store) = newest(options, folder, &mut watcher, shutdown).await?;
         // A node may start before or after the migration that adds it.
         if matches!(options.source, ConfigSource::Coordinators(_)) {
-            await_own_place(&options.id, &config, &watcher, shutdown).await?;
+            await_own_place(options, &config, &watcher, shutdown).await?;
         }
         let current = config.current();
         // A target without a phase is an order that only coordinators execute.
@@ -97,18 +97,25 @@ async fn newest(
 
 /// Waits until a configuration names this node.
 async fn await_own_place(
-    me: &NodeId,
+    options: &NodeOptions,
     config: &ConfigCell,
     watcher: &ConfigWatcher,
     shutdown: &CancellationToken,
 ) -> Result<(), NodeError> {
-    if config.current().node(me).is_none() {
+    let me = &options.id;
+    let is_named = || match &options.claim {
+        Some(claim) => config.current().grants(claim),
+        None => config.current().node(me).is_some(),
+    };
+    if config.current().config.active_deployment().away().any(|node| node.id == *me) {
+        tracing::info!("{me} was replaced while it was silent; the coordinator will take it back");
+    } else if !is_named() {
         tracing::warn!(
             "{}; waiting for a configuration that names it",
             unknown(me, &config.current())
         );
     }
-    while config.current().node(me).is_none() {
+    while !is_named() {
         tokio::select! {
             () = shutdown.cancelled() => return Err(NodeError::Stopped),
             () = tokio::time::sleep(OWN_PLACE_EVERY) => {}

@@ -91,6 +91,11 @@ impl Folder {
         self.data.join("cache")
     }
 
+    fn has_journal(&self) -> bool {
+        let journal = self.journal();
+        self.disk.exists(&journal) && !self.disk.list(&journal).is_ok_and(|files| files.is_empty())
+    }
+
     /// True if this machine opened the folder before, at its present place. Its lock then proves
     /// that no other process uses it.
     pub(super) fn was_opened_here(&self) -> bool {
@@ -128,7 +133,7 @@ impl Folder {
                 (None, Some(format!("{reason} was moved to {moved}")))
             }
             Ok(Some(held)) => (Some(held), None),
-            Ok(None) if self.disk.exists(&self.journal()) => {
+            Ok(None) if self.has_journal() => {
                 let moved = self.move_aside("unnamed")?;
                 (None, Some(format!("the journal has no identity file; it was moved to {moved}")))
             }

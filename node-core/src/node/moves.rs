@@ -14,7 +14,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
-use tako_types::PartitionId;
+use tako_types::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Node;
@@ -37,18 +37,20 @@ impl Node {
         let mut documents = self.config.subscribe();
         let mut said = BTreeSet::new();
         let mut address = self.address.clone();
+        let mut named = Vec::new();
         loop {
             // Pauses compaction during a migration, whose steps and views need the processor.
             let is_moving = documents.borrow_and_update().migration.is_some();
             self.replica.engine().snapshots().hold_compaction(is_moving);
             self.look_at_address(&mut address);
             let settled = tokio::select! {
-                () = self.background.cancelled() => return,
-                settled = async {
-                    let settled = self.settle(&mut said).await;
-                    self.follow_its_folder().await && settled
-                } => settled,
-            };
+                            () = self.background.cancelled() => return,
+                            settled = async {
+                                let settled = self.settle(&mut said).await;
+                                let merged = self.open_steps_of_returned(&mut named).await;
+            self.follow_its_folder().await && settled && merged
+                            } => settled,
+                        };
             tokio::select! {
                 () = self.background.cancelled() => return,
                 changed = documents.changed() => {
@@ -59,6 +61,26 @@ impl Node {
                 () = sleep(if settled { LOOK_EVERY } else { AGAIN_AFTER }) => {}
             }
         }
+    }
+
+    /// With `consistency: available`, a node that was cut off may have written steps that no other node knows.
+    /// Opens them once it is back. `named` are the nodes at the last call; `false` if this must be tried again.
+    async fn open_steps_of_returned(&self, named: &mut Vec<NodeId>) -> bool {
+        let current = self.config.current();
+        if !current.config.prefers_availability() {
+            return true;
+        }
+        let now: Vec<NodeId> =
+            current.config.active_deployment().nodes().map(|node| node.id.clone()).collect();
+        if !named.is_empty() && now.iter().any(|node| !named.contains(node)) {
+            for p in self.replica.held() {
+                if !self.enter(p).await {
+                    return false;
+                }
+            }
+        }
+        *named = now;
+        true
     }
 
     /// Logs an error if the configuration changed this node's address, because other nodes cannot

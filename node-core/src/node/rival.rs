@@ -13,8 +13,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tako_flatbuf::{GossipState, NodeState, PeerOptions, Peers, Request, Response};
-use tako_types::{ClusterId, Incarnation, NodeId, config::Published};
+use tako_flatbuf::{GossipState, PeerOptions, Peers, Request, Response};
+use tako_types::{ClusterId, NodeId, config::Published};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -81,19 +81,8 @@ async fn heard_by(
     node: &NodeId,
     of: &NodeId,
 ) -> Option<(NodeId, Duration)> {
-    let request = Request::Gossip(GossipState {
-        // An id that no node has, because this process does not act as the node yet.
-        node: NodeId::new(&format!("{of}?")),
-        incarnation: Incarnation(0),
-        state: NodeState::Starting,
-        clock_micros: 0,
-        epoch: Default::default(),
-        load: 0,
-        known: Vec::new(),
-        partitions: Vec::new(),
-        heard: Vec::new(),
-        http_port: 0,
-    });
+    // This process does not act as the node yet.
+    let request = Request::Gossip(GossipState::of_observer());
     let Ok(Response::Gossip(state)) = peers.get(address?).call(0, DEADLINE, request).await else {
         return None;
     };

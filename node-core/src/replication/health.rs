@@ -87,7 +87,12 @@ impl QuorumClient {
         }
         let (mut spare, mut refusing, mut missing) = (usize::MAX, 0, None);
         for p in current.partitions() {
-            match self.spare_of(p, current.placement(p), |it| it.r.max(it.w), |it| it.w) {
+            match self.spare_of(
+                p,
+                current.placement(p),
+                Quorum::least_of_read,
+                Quorum::least_of_written,
+            ) {
                 Ok(more) => spare = spare.min(more),
                 Err(lacks) => {
                     refusing += 1;

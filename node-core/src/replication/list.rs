@@ -97,6 +97,7 @@ impl QuorumClient {
     /// Begins a listing; sends nothing yet.
     #[must_use]
     pub fn list(&self, list: List) -> Lister {
+        self.metrics.listings.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let partitions: Vec<_> = self.replica_client.config.current().partitions().collect();
         Lister {
             namespace: list.namespace,

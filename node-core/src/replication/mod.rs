@@ -26,6 +26,7 @@
 //!   sets. The exception is a write that W of them had before that; the barrier covers it.
 //! - A write that begins again keeps its version, so a replica that has it already recognises it.
 
+mod available;
 mod change;
 mod health;
 mod list;
@@ -152,6 +153,8 @@ pub struct ServingMetrics {
     pub reads: AtomicU64,
     /// Writes served.
     pub writes: AtomicU64,
+    /// Listings begun.
+    pub listings: AtomicU64,
     /// Conditional writes that this process ran.
     pub changes: AtomicU64,
     /// Reads that wrote the newest record back, because replicas differed or another set might miss it.
@@ -162,6 +165,8 @@ pub struct ServingMetrics {
     pub void_acks: AtomicU64,
     /// Reads that asked one more replica because the first was slow.
     pub hedges: AtomicU64,
+    /// Reads and writes that settled for less than a quorum, with `consistency: available`.
+    pub lowered: AtomicU64,
     /// Latency of reads.
     pub read_latency: Latency,
     /// Latency of plain writes.
@@ -275,7 +280,7 @@ impl QuorumClient {
     /// # Errors
     /// A text that says what the first partition without them lacks.
     pub fn readiness(&self) -> Result<(), String> {
-        self.serving_replicas(|quorum| quorum.r.max(quorum.w), |quorum| quorum.w)
+        self.serving_replicas(Quorum::least_of_read, Quorum::least_of_written)
     }
 
     /// Checks that every replica of every partition serves. Then any one may stop, and no partition

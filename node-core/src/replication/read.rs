@@ -131,8 +131,32 @@ impl QuorumClient {
         let begun_micros = self.clock.now_micros();
         let context = RequestContext::begin(&self.replica_client, &read.key, begun_micros, until);
         check_levels(context.placement().read.quorum, read.r, None)?;
+        if read.r.is_none() && context.may_lower() {
+            return self.get_available(context, &read.key).await;
+        }
         let how = How { r: read.r, level: Level::Usual, asks_all: false };
         self.get_from(context, &read.key, how).await
+    }
+
+    /// Reads from a quorum or, failing that, from the replicas that answer (`available.rs`).
+    #[boxed]
+    async fn get_available(
+        &self,
+        mut context: RequestContext,
+        key: &StoredKey,
+    ) -> Result<Option<Record>, RequestError> {
+        let mut r = self.lowered(&context);
+        loop {
+            let how = How { r, level: r.into(), asks_all: false };
+            match self.get_from(context.clone(), key, how).await {
+                Err(RequestError::TooFewVotes { .. }) if r != Some(1) => r = Some(1),
+                got => {
+                    self.metrics.lowered.fetch_add(u64::from(r.is_some()), Ordering::Relaxed);
+                    return got;
+                }
+            }
+            context = context.once_more(&self.replica_client);
+        }
     }
 
     /// The newest record of a key that a majority knows of, whatever R and W are configured. It may be a

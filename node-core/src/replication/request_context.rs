@@ -129,6 +129,11 @@ impl RequestContext {
         self.document.placement(self.p)
     }
 
+    /// True if plain requests may settle for less than their quorum.
+    pub(super) fn may_lower(&self) -> bool {
+        self.placement().write_sets().all(|set| set.quorum.may_lower)
+    }
+
     /// The replicas that a read asks.
     pub(super) fn readers(&self) -> &[NodeId] {
         &self.placement().read.nodes

@@ -204,12 +204,17 @@ impl QuorumClient {
         let mut promised = 0;
         // Set if replicas may hold the write under its present version, from before it was sent again.
         let mut seen: Option<AckCount> = None;
+        let mut lowered = self.lowered(&context);
         loop {
             let content_type = write.content_type.as_deref();
             let record =
                 Record::encode(&write.key, write.head(version), content_type, &write.value);
             let how = (stamp, newer);
-            match (self.place(&context, &record, write.w.into(), how).await, seen) {
+            let w = write.w.or(lowered.filter(|_| context.may_lower()));
+            if w != write.w {
+                self.metrics.lowered.fetch_add(1, Ordering::Relaxed);
+            }
+            match (self.place(&context, &record, w.into(), how).await, seen) {
                 // It is still the same write. It keeps its version, and what it learnt about other writes.
                 (WriteOutcome::LayoutChanged(trace), _) => {
                     context = context.begin_again(&self.replica_client)?;
@@ -246,6 +251,10 @@ impl QuorumClient {
                 }
                 (WriteOutcome::TooFew(few), _) => {
                     few.trace.note(&mut seen, &mut newer);
+                    if write.w.is_none() && w != Some(1) && context.may_lower() && !few.busy {
+                        lowered = Some(1);
+                        continue;
+                    }
                     let Some(pause) = retry.next_pause(until) else {
                         return Err(few.into_write_error());
                     };

@@ -141,13 +141,23 @@ impl Snapshotter {
     pub(super) async fn nothing_left_behind(&self, p: PartitionId, base: &Meta) -> bool {
         let current = self.replica_client.config.current();
         let holders = &current.placement(p).holders;
-        let before = base
-            .coverage
-            .iter()
-            .filter(|(node, _)| !holders.contains(node) && current.node(node).is_some());
-        for (node, after) in before {
-            match self.pull(p, node, *after).await {
+        let active = current.config.active_deployment();
+        if current.config.prefers_availability() && active.away().next().is_some() {
+            // A replaced node may have the only copy of a write, so its folder must stay open.
+            return false;
+        }
+        // After automatic moves, a node may have entries although no step ever pulled from it.
+        let asks_all = current.config.cluster.auto_replace.is_some();
+        for node in current.nodes().map(|node| &node.id).filter(|node| !holders.contains(node)) {
+            let Some(after) = base.coverage.get(node).copied().or(asks_all.then(Default::default))
+            else {
+                continue;
+            };
+            match self.pull(p, node, after).await {
                 Ok(pulled) if pulled.complete && pulled.entries.is_empty() => {}
+                // Its folder is closed for this partition, which it has not held since.
+                Err(error)
+                    if error.kind == ErrorKind::Conflict && self.is_closed(node, after.0) => {}
                 Ok(_) => return false,
                 Err(error) => {
                     tracing::debug!(partition = p.0, %node, "purges nothing: {}", error.message);
@@ -156,6 +166,10 @@ impl Snapshotter {
             }
         }
         true
+    }
+
+    fn is_closed(&self, node: &NodeId, covered: Incarnation) -> bool {
+        self.replica_client.membership.incarnation(node).is_some_and(|newest| newest < covered)
     }
 
     /// True if the node is this one, or is not known to fail at present.

@@ -229,6 +229,7 @@ impl Cluster {
 
     pub fn options(&mut self, id: &str) -> NodeOptions {
         NodeOptions {
+            claim: None,
             id: NodeId::new(id),
             var: self.var(id),
             source: ConfigSource::File(self.dir.path().join("config.yaml")),

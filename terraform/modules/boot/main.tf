@@ -27,6 +27,7 @@ locals {
             peers         = var.peers
           }
           launch = var.launch
+          leave  = var.leave
         })
       }
       "/usr/local/lib/tako/boot.py" = {
@@ -71,6 +72,13 @@ locals {
         content = templatefile("${path.module}/templates/tako-in-service.service", { service = local.service })
       }
     },
+    var.leave == null ? {} : {
+      "/usr/local/lib/tako/leave.py"           = { mode = "0755", content = file("${path.module}/templates/leave.py") }
+      "/etc/systemd/system/tako-leave.service" = { mode = "0644", content = file("${path.module}/templates/tako-leave.service") }
+    },
+    contains(var.command, "--scale-command") ? {
+      "/usr/local/lib/tako/scale.py" = { mode = "0755", content = file("${path.module}/templates/scale.py") }
+    } : {},
     { for path, content in var.files : path => { mode = "0644", content = content } },
   )
 
@@ -85,6 +93,7 @@ locals {
       [concat(
         ["systemctl", "enable", "--now", "--no-block", "tako-boot.service", "${local.service}.service"],
         var.launch == null ? [] : ["tako-in-service.service"],
+        var.leave == null ? [] : ["tako-leave.service"],
       )],
     )
   }

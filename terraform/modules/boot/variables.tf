@@ -94,3 +94,9 @@ variable "launch" {
   type        = object({ group = string, hook = string, port = number })
   default     = null
 }
+
+variable "leave" {
+  description = "For nodes that join, which also need `launch`: the lifecycle hook that delays a termination until the node has left."
+  type        = object({ group = string, hook = string })
+  default     = null
+}

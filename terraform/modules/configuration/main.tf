@@ -54,6 +54,8 @@ locals {
       }
     },
     length(var.settings.backups) == 0 ? {} : { backups = var.settings.backups },
+    var.autoscale == null ? {} : { autoscale = var.autoscale },
+    var.autoscale == null && var.settings.auto_replace == null ? {} : { auto_replace = coalesce(var.settings.auto_replace, "on") },
   )
 }
 

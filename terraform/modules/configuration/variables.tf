@@ -76,6 +76,7 @@ variable "settings" {
     request_deadline            = optional(string, "10s")
     background_healing_interval = optional(string, "1d")
     memcached_flush_all         = optional(bool, false)
+    auto_replace                = optional(string)
     backups                     = optional(list(object({ every = string, keep = number })), [])
   })
   default = {}
@@ -85,7 +86,13 @@ variable "settings" {
     error_message = "settings.durability must be fsync, os or none."
   }
   validation {
-    condition     = contains(["quorum", "one", "all"], var.settings.consistency)
-    error_message = "settings.consistency must be quorum, one or all."
+    condition     = contains(["quorum", "one", "all", "available"], var.settings.consistency)
+    error_message = "settings.consistency must be quorum, one, all or available."
   }
+}
+
+variable "autoscale" {
+  description = "The rule for the number of nodes, in the configuration's format. It turns auto_replace on by default."
+  type        = map(string)
+  default     = null
 }

@@ -4,6 +4,13 @@
 # encrypted root volume, so it survives a stop. If the volume is lost, the object store and the other
 # coordinators still have its contents.
 
+locals {
+  scale_environment = var.node_group == null ? {} : {
+    TAKO_NODE_GROUP     = var.node_group.name
+    TAKO_NODE_GROUP_MAX = tostring(var.node_group.max)
+  }
+}
+
 module "boot" {
   source   = "../boot"
   for_each = var.coordinators
@@ -12,16 +19,16 @@ module "boot" {
   id     = each.key
   region = var.member.region
   binary = merge(var.member.release, { name = "tako" })
-  command = [
+  command = concat([
     "/usr/local/bin/tako", "--log-format", "json", "coordinator",
     "--id", each.key,
     "--config", "/var/lib/tako/cluster.yaml",
     "--store", var.store_url,
     "--var", "/var/lib/tako",
     "--tls", "/etc/tako/tls",
-  ]
+  ], var.node_group == null ? [] : ["--scale-command", "/usr/local/lib/tako/scale.py"])
   secrets       = var.member.secret_arns
-  environment   = var.environment
+  environment   = merge(var.environment, local.scale_environment)
   configuration = var.configuration
   peers         = [for id, other in var.coordinators : "${other.host}:${var.port}" if id != each.key]
 }

@@ -42,3 +42,9 @@ variable "environment" {
   type        = map(string)
   default     = {}
 }
+
+variable "node_group" {
+  description = "The autoscaling group whose size the master sets, and its largest size."
+  type        = object({ name = string, max = number })
+  default     = null
+}

@@ -7,6 +7,7 @@
 #                hold the checkpoints of backups; deletes backups; reads the secret tls
 #   proxy        no access to the store; reads the secrets tls and tokens; ends launches of proxies
 #   collector    no access to the store; reads the secrets tls and scrape_token; finds proxies
+# With a node group, coordinators set its size, and nodes end its lifecycle hooks.
 # Each role may also read the object with its program. Not here: KMS keys and their policies.
 
 locals {
@@ -80,12 +81,23 @@ locals {
     }]
   }
 
+  group_actions = var.node_group == null ? {} : {
+    node        = "autoscaling:CompleteLifecycleAction"
+    coordinator = "autoscaling:SetDesiredCapacity"
+  }
+
   roles = var.collector ? ["node", "coordinator", "proxy", "collector"] : ["node", "coordinator", "proxy"]
   policies = {
     for role in local.roles : role => {
       Version = "2012-10-17"
       Statement = concat(
         local.store[role],
+        [for of, action in local.group_actions : {
+          Sid      = "NodeGroup"
+          Effect   = "Allow"
+          Action   = [action]
+          Resource = ["arn:aws:autoscaling:${var.region}:*:autoScalingGroup:*:autoScalingGroupName/${var.node_group}"]
+        } if of == role],
         [
           {
             Sid      = "ReadRelease"

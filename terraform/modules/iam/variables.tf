@@ -58,3 +58,9 @@ variable "permissions_boundary" {
   type        = string
   default     = null
 }
+
+variable "node_group" {
+  description = "Name of the autoscaling group of joining nodes, if there is one."
+  type        = string
+  default     = null
+}

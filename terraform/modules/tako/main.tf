@@ -2,7 +2,7 @@
 #
 # Owns: the connections between the modules. sizing and configuration describe the cluster and need no
 # provider. network, security, store, secrets and iam create its environment. coordinators, nodes,
-# proxies and collector run it.
+# node_group, proxies and collector run it.
 
 data "aws_region" "current" {}
 
@@ -42,6 +42,12 @@ locals {
   environment_of_asked = var.collector == null ? {} : merge(local.environment, { OTEL_METRICS_EXPORTER = "none" })
   kms_key_arn          = var.kms_key == null ? null : var.kms_key.arn
   kms_key_arns         = [for key in [var.kms_key, var.release_kms_key] : key.arn if key != null]
+
+  node_group = var.node_group == null ? null : merge(var.node_group, { name = "${var.cluster}-node" })
+  autoscale = var.node_group == null ? null : merge(var.node_group.targets, {
+    min = length(module.sizing.nodes)
+    max = length(module.sizing.nodes) + var.node_group.max
+  })
 
   # Settings that all roles share. Each role's module declares the fields that it uses.
   member = {
@@ -88,6 +94,7 @@ module "configuration" {
   region             = local.region
   budgets            = module.sizing.budgets
   ports              = local.ports
+  autoscale          = local.autoscale
   settings           = merge(var.settings, { snapshot_interval = "${var.snapshot_interval_seconds}s" })
 }
 
@@ -166,6 +173,7 @@ module "iam" {
   secret_arns          = module.secrets.arns
   kms_key_arns         = local.kms_key_arns
   collector            = var.collector != null
+  node_group           = try(local.node_group.name, null)
   more_policy_arns     = var.session_manager ? ["arn:aws:iam::aws:policy/AmazonSSMManagedInstanceCore"] : []
   permissions_boundary = var.permissions_boundary
 }
@@ -180,6 +188,7 @@ module "coordinators" {
   configuration = module.configuration.yaml
   port          = local.ports.coordinator
   environment   = local.environment
+  node_group    = local.node_group
 }
 
 module "nodes" {
@@ -191,6 +200,19 @@ module "nodes" {
   coordinators  = local.coordinator_addresses
   drain_seconds = var.drain_seconds
   environment   = local.environment_of_asked
+}
+
+module "node_group" {
+  source = "../node_group"
+  count  = var.node_group == null ? 0 : 1
+
+  member       = local.member
+  group        = local.node_group
+  coordinators = local.coordinator_addresses
+  ports        = local.ports
+  store_url    = local.store_url
+  # The collector does not scrape these nodes, so they send their metrics.
+  environment = local.environment
 }
 
 module "proxies" {

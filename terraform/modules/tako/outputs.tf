@@ -44,7 +44,11 @@ output "secret_arns" {
 
 output "certificate_names" {
   description = "DNS names that the cluster's certificate must have. Add the names that clients outside the VPC use for the load balancer."
-  value       = ["*.${module.sizing.domain}"]
+  value = concat(
+    ["*.${module.sizing.domain}"],
+    # Nodes of the group have only the names that EC2 gives them.
+    var.node_group == null ? [] : [local.region == "us-east-1" ? "*.ec2.internal" : "*.${local.region}.compute.internal"],
+  )
 }
 
 output "estimate" {
@@ -69,6 +73,7 @@ output "user_data" {
     module.coordinators.user_data,
     module.nodes.user_data,
     { proxy = module.proxies.user_data },
+    var.node_group == null ? {} : { node_group = module.node_group[0].user_data },
     var.collector == null ? {} : { collector = module.collector[0].user_data },
   )
 }

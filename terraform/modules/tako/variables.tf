@@ -33,6 +33,26 @@ variable "buckets" {
   }))
 }
 
+variable "node_group" {
+  description = "Up to `max` further nodes that follow the load. `targets` has the keys cpu, memory, disk, latency and cooldown of `autoscale` (docs/scaling.md)."
+  type = object({
+    instance_type = string
+    max           = number
+    spot          = optional(bool, false)
+    targets       = optional(map(string), {})
+  })
+  default = null
+
+  validation {
+    condition     = var.node_group == null ? true : contains([for bucket in var.buckets : bucket.instance_type], var.node_group.instance_type)
+    error_message = "node_group.instance_type must be that of a bucket, because all nodes share their budgets and their release."
+  }
+  validation {
+    condition     = var.node_group == null ? true : 1 <= var.node_group.max && length(setsubtract(keys(var.node_group.targets), ["cpu", "memory", "disk", "latency", "cooldown"])) == 0
+    error_message = "node_group: max must be at least 1, and the keys of targets are cpu, memory, disk, latency and cooldown."
+  }
+}
+
 variable "coordinators" {
   description = "Coordinators by id. The first in alphabetical order starts as master."
   type        = map(object({ zone = string }))
@@ -78,6 +98,7 @@ variable "settings" {
     request_deadline            = optional(string, "10s")
     background_healing_interval = optional(string, "1d")
     memcached_flush_all         = optional(bool, false)
+    auto_replace                = optional(string)
     backups                     = optional(list(object({ every = string, keep = number })), [])
   })
   default = {}

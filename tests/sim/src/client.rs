@@ -286,6 +286,10 @@ impl Client {
         let (mut n, mut w) = (count(quorum.n), count(level.unwrap_or(quorum.w)));
         let mut r = count(level.unwrap_or(quorum.r));
         if let Some(levels) = self.world.levels() {
+            let may_lower = quorum.may_lower
+                && self.world.has_faults()
+                && !matches!(ask, Ask::Change { .. } | Ask::Edit(_));
+            let level = level.or(may_lower.then_some(1));
             // The client does not know which configuration applied to the request.
             (r, _) = levels.read(level);
             (w, n) = levels.write(level);

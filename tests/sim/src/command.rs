@@ -119,8 +119,11 @@ fn name_of(args: &SimArgs, seed: u64) -> Result<String, SimError> {
         }
         Some(name) if scenario(name).is_some() => Ok(name.clone()),
         Some(name) => {
-            let lines: Vec<String> =
-                all.iter().map(|s| format!("{} ({})", s.name, s.about)).collect();
+            let lines: Vec<String> = all
+                .iter()
+                .chain(&crate::elastic::schedules())
+                .map(|s| format!("{} ({})", s.name, s.about))
+                .collect();
             Err(SimError::Scenario { name: name.clone(), known: lines.join(", ") })
         }
     }

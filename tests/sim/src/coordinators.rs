@@ -16,10 +16,12 @@ mod seen;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tako_coordinator::{Coordinator, CoordinatorOptions, InForce, Schedule, ScheduledBackups};
+use tako_coordinator::{
+    Coordinator, CoordinatorOptions, InForce, NodeGroup, Schedule, ScheduledBackups,
+};
 use tako_journal::Blocking;
 use tako_node_core::configuration::ConfigSource;
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
@@ -64,11 +66,13 @@ struct WantedLayout {
     change: u64,
     settings: Settings,
     stand: Stand,
+    master: &'static str,
 }
 
 impl WantedLayout {
     fn file(&self, scenario: &Scenario) -> String {
-        self.settings.file(scenario, &self.stand)
+        let master = format!("master_coordinator: {}", self.master);
+        self.settings.file(scenario, &self.stand).replace("master_coordinator: c1", &master)
     }
 }
 
@@ -96,6 +100,7 @@ struct CoordinatorsInner {
     places: Mutex<Vec<CoordinatorHome>>,
     wanted: Mutex<WantedLayout>,
     epochs: Epochs,
+    wanted_machines: watch::Sender<usize>,
     /// True if a move that is under way at the end is finished. Otherwise it is given up.
     finish_at_end: bool,
 }
@@ -104,12 +109,20 @@ struct CoordinatorsInner {
 #[derive(Clone)]
 pub struct Coordinators(Arc<CoordinatorsInner>);
 
+#[async_trait::async_trait]
+impl NodeGroup for Coordinators {
+    async fn resize(&self, machines: usize) -> Result<(), String> {
+        self.0.wanted_machines.send_replace(machines);
+        Ok(())
+    }
+}
+
 impl Coordinators {
     /// Creates coordinators that do not run yet, with the scenario's first file on their disks.
     #[must_use]
     pub fn new(scenario: &Scenario, around: Surroundings, chance: &Chance) -> Self {
         let (settings, stand) = (Settings::of(scenario), Stand::first(scenario));
-        let wanted = WantedLayout { change: 0, settings, stand };
+        let wanted = WantedLayout { change: 0, settings, stand, master: "c1" };
         let file = wanted.file(scenario).into_bytes();
         let place = |n: usize| {
             let id = format!("c{}", n + 1);
@@ -131,11 +144,18 @@ impl Coordinators {
             places,
             wanted: Mutex::new(wanted),
             epochs: Epochs::default(),
+            wanted_machines: watch::Sender::default(),
             finish_at_end: chance.part("the last order").yes(0.5),
             around,
         }));
         all.allow(&all.0.wanted.lock());
         all
+    }
+
+    /// The numbers of machines that the master sets from now on.
+    #[must_use]
+    pub fn wanted_machines(&self) -> watch::Receiver<usize> {
+        self.0.wanted_machines.subscribe()
     }
 
     /// Host names of the coordinators.
@@ -187,6 +207,7 @@ impl Coordinators {
         let options = CoordinatorOptions {
             store: Some(Arc::new(store)),
             backups: Some(schedule),
+            node_group: Some(Arc::new(self.clone())),
             disk: Arc::new(place.disk.clone()),
             blocking: Blocking::Here(Arc::new(pace)),
             ..CoordinatorOptions::new(

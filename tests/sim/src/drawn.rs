@@ -18,7 +18,7 @@ pub fn drawn(scenario: &Scenario, chance: &Chance) -> Scenario {
         true => load::without_collection(scenario),
         false => scenario.clone(),
     };
-    if scenario.moves.is_some() {
+    if scenario.moves.is_some() && scenario.elastic.is_none() {
         drawn.moves = Some(layout::drawn(chance));
     }
     if scenario.may_be_wide && chance.part("width").yes(0.5) {

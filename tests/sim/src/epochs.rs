@@ -5,7 +5,8 @@
 //! - No process goes back to a lower number, except at a start after its disk was lost.
 //! - Every published configuration comes from a complete and allowed file.
 //! - Configurations follow each other like the phases of a migration (`follows.rs`).
-//! - No configuration finishes or gives up a move without an order.
+//! - No configuration finishes or gives up a move by hand without an order.
+//! - No automatic move loses copies for which there are nodes.
 
 mod follows;
 
@@ -22,7 +23,10 @@ use tako_types::{
 use tokio::time::Instant;
 
 use self::follows::{Done, follows};
-use crate::operator::Stand;
+use crate::operator::{Stand, active, by_hand, hash_by_hand};
+
+/// Name of the count of nodes that automatic moves removed.
+pub const REMOVED: &str = "nodes removed automatically";
 
 #[derive(Debug, Default)]
 struct EpochState {
@@ -105,7 +109,7 @@ impl Epochs {
             let text = format!("configuration {number} differs between {by} and {who}");
             state.wrong.insert(text);
         }
-        if !state.allowed.contains(&document.config.sha256()) {
+        if !state.allowed.contains(&hash_by_hand(&document.config)) {
             let text = format!("configuration {epoch} at {who} is from no complete, good file");
             state.wrong.insert(text);
         }
@@ -133,6 +137,23 @@ impl Epochs {
                     continue;
                 }
             };
+            let (old, new) = (before.config.active_deployment(), after.config.active_deployment());
+            if old.name != new.name && old.origin() == new.origin() {
+                *seen.entry("automatic moves").or_default() += 1;
+                *seen.entry(REMOVED).or_default() +=
+                    old.nodes().filter(|it| new.node(&it.id).is_none()).count();
+                let copies = |p| {
+                    old.automatic.copies.map_or(before.placement(p).snapshotters.len(), |most| {
+                        most.min(new.nodes().count())
+                    })
+                };
+                if after.partitions().any(|p| after.replicas(p).len() < copies(p)) {
+                    wrong.push(format!("configuration {} has too few copies", after.epoch));
+                }
+            }
+            if !before.is_asleep() && after.is_asleep() {
+                *seen.entry("sleeps").or_default() += 1;
+            }
             match done {
                 Done::Stayed => {}
                 Done::Began => {
@@ -162,8 +183,9 @@ impl Epochs {
 impl EpochState {
     /// True if an order since the beginning of the move asked for the change after `before`.
     fn asked_for(&self, done: Done, before: &Published, began: u64) -> bool {
-        let Some(migration) = &before.migration else { return false };
-        let (active, other) = (&before.config.active, &migration.other);
+        // An automatic move needs no order.
+        let Some(migration) = by_hand(before) else { return before.migration.is_some() };
+        let (active, other) = (&active(before), &migration.other);
         let wanted = match done {
             // An order to move only the reads is enough here.
             Done::Finishes if migration.phase == Phase::WriteBoth => {

@@ -6,7 +6,7 @@
 
 use tako_types::config::{Consistency, Quorum};
 
-use crate::{chance::Chance, scenario::Scenario};
+use crate::{chance::Chance, elastic::Elastic, scenario::Scenario};
 
 /// A deployment as the configuration file defines it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +76,10 @@ impl Levels {
     /// The levels of a scenario that moves; `None` if there is only one deployment.
     #[must_use]
     pub fn of(scenario: &Scenario) -> Option<Self> {
+        if scenario.elastic == Some(Elastic::Fleet) {
+            // One to three copies. With two, R is 1.
+            return Some(Self { all: 1, enough_w: 2, enough_r: 2, monotonic: false });
+        }
         scenario.moves?;
         let mut sizes = Vec::new();
         for deployed in deployments(scenario) {

@@ -21,6 +21,7 @@ pub mod counts;
 pub mod disk;
 pub mod drawn;
 pub mod dump;
+pub mod elastic;
 pub mod entropy;
 pub mod epochs;
 pub mod http;

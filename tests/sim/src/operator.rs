@@ -5,7 +5,7 @@
 //! ```
 //! Not here: the times of orders, and their way to the disks (`coordinators/orders.rs`).
 
-use tako_types::config::{Phase, Published};
+use tako_types::config::{Config, Migration, Phase, Published};
 
 use crate::{chance::Chance, layout, scenario::Scenario};
 
@@ -53,8 +53,8 @@ impl Wish {
     /// The order that follows from this intention while `published` is the newest configuration.
     #[must_use]
     pub fn stand(self, scenario: &Scenario, published: &Published) -> Stand {
-        let active = &published.config.active;
-        let Some(migration) = &published.migration else {
+        let active = &active(published);
+        let Some(migration) = &by_hand(published) else {
             let other = other(scenario, active);
             return match self {
                 Self::Back => Stand::alone(active),
@@ -94,8 +94,8 @@ impl Stand {
     /// True if a coordinator may take this order while `published` is in force.
     #[must_use]
     pub fn may_follow(&self, published: &Published) -> bool {
-        let active = &published.config.active;
-        match &published.migration {
+        let active = &active(published);
+        match &by_hand(published) {
             None => self.active == *active,
             Some(migration) if migration.phase == Phase::Leave => *self == Self::alone(active),
             Some(migration) => {
@@ -112,12 +112,12 @@ impl Stand {
     #[must_use]
     pub fn to_end(&self, published: &Published, finish: bool) -> Option<Self> {
         if !self.may_follow(published) {
-            return Some(Self::alone(&published.config.active));
+            return Some(Self::alone(&active(published)));
         }
         self.target.as_ref()?;
         // If there is no migration, the order has not been taken yet.
-        let migration = published.migration.as_ref()?;
-        Some(Self::alone(if finish { &migration.other } else { &published.config.active }))
+        let migration = by_hand(published)?;
+        Some(Self::alone(&if finish { migration.other } else { active(published) }))
     }
 }
 
@@ -126,4 +126,30 @@ fn other(scenario: &Scenario, active: &str) -> String {
     let all = layout::deployments(scenario);
     let other = all.iter().find(|deployed| deployed.name != active);
     other.map_or(active, |deployed| deployed.name).to_owned()
+}
+
+/// The operator's name of the active deployment.
+pub(crate) fn active(published: &Published) -> String {
+    published.config.active_deployment().origin().to_owned()
+}
+
+/// The migration that the operator has ordered, with the operator's name of the other deployment.
+pub(crate) fn by_hand(published: &Published) -> Option<Migration> {
+    let migration = published.migration.clone()?;
+    let other = published.config.deployments[&migration.other].origin().to_owned();
+    (other != active(published)).then_some(Migration { other, ..migration })
+}
+
+/// Hash of a configuration without its automatic changes. It equals that of the operator's file.
+pub(crate) fn hash_by_hand(config: &Config) -> [u8; 32] {
+    let mut file = config.clone();
+    file.active = config.active_deployment().origin().to_owned();
+    file.target =
+        config.target_deployment().map(|it| it.origin().to_owned()).filter(|it| *it != file.active);
+    file.deployments.retain(|name, it| it.origin() == name);
+    for fleet in file.deployments.values_mut().filter(|it| it.automatic.copies.is_some()) {
+        fleet.buckets.clear();
+        fleet.automatic.joined.clear();
+    }
+    file.sha256()
 }

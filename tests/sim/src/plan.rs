@@ -84,6 +84,17 @@ pub enum Fault {
         /// Time until the restart.
         down: Duration,
     },
+    /// All nodes stop in good order, and one starts again.
+    Sleep {
+        /// Index of the node that starts again.
+        node: usize,
+        /// Time until then.
+        down: Duration,
+    },
+    /// The load changes, so that it needs this many nodes.
+    Demand(usize),
+    /// The operator makes the second coordinator the master, while the first one runs.
+    TakeOver,
     /// A network partition: no frames pass between two groups of hosts.
     Cut {
         /// Hosts of the first group, one bit per host.
@@ -263,6 +274,9 @@ fn within(scenario: &Scenario, chance: &mut Chance) -> Duration {
 }
 
 fn faults(scenario: &Scenario, mut chance: Chance) -> Vec<Planned> {
+    if let Some(schedule) = scenario.schedule {
+        return schedule.plan(&mut chance);
+    }
     let mut planned = Vec::new();
     let mut at = Duration::ZERO;
     if scenario.faults.is_empty() {
@@ -302,6 +316,10 @@ pub enum Kind {
     Order,
     /// A node drains and restarts.
     Drain,
+    /// All nodes stop in good order.
+    Sleep,
+    /// The load changes.
+    Demand,
     /// A network partition.
     Cut,
     /// Links lose, duplicate, delay and reorder frames.
@@ -360,6 +378,8 @@ fn draw(kind: Kind, scenario: &Scenario, chance: &mut Chance) -> Fault {
             lasts,
         },
         Kind::Drain => Fault::Drain { node, down },
+        Kind::Sleep => Fault::Sleep { node, down },
+        Kind::Demand => Fault::Demand(node + 1),
         Kind::Cut => Fault::Cut {
             hosts: chance.number(),
             one_way: chance.yes(0.3),

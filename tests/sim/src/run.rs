@@ -156,6 +156,14 @@ async fn simulate(order: &Order, text: &str) -> Result<RunOutcome, String> {
         outcome.wrong.push(wrong);
     }
     let (seen, wrong) = world.coordinators().epochs().verdict();
+    let removed = seen.get(crate::epochs::REMOVED).copied().unwrap_or(0);
+    if let Some((least, most)) = scenario.schedule.map(|it| it.removed)
+        && !(least..=most).contains(&removed)
+    {
+        outcome
+            .wrong
+            .push(format!("automatic moves removed {removed} nodes, not {least} to {most}"));
+    }
     outcome.considered.extend(seen.into_iter().map(|(kind, n)| (kind.to_owned(), n)));
     outcome.wrong.extend(wrong);
     outcome.faults =
@@ -203,6 +211,7 @@ async fn go(
         |world: &World| Lister::new(world, notes, others + 2, &all, chance.part("listings"));
     let began = Instant::now();
     let until = began + scenario.load;
+    world.follow_autoscale();
     let clients: Vec<_> = (0..scenario.clients)
         .map(|n| {
             let client = Client::new(world, notes, n, chance.part(&format!("client {n}")));

@@ -4,7 +4,12 @@
 
 use std::time::Duration;
 
-use crate::{operator::Stand, plan::Kind, settings::Settings};
+use crate::{
+    elastic::{self, Elastic, Schedule},
+    operator::Stand,
+    plan::Kind,
+    settings::Settings,
+};
 
 /// One kind of run.
 #[derive(Debug, Clone)]
@@ -24,6 +29,10 @@ pub struct Scenario {
     /// Index of the two deployments between which the cluster moves (`layout.rs`). The configuration file
     /// defines both. Each run draws its own index. `None` if there is only one deployment.
     pub moves: Option<usize>,
+    /// Set if the cluster changes its own layout.
+    pub elastic: Option<Elastic>,
+    /// Fixed faults instead of random ones.
+    pub schedule: Option<Schedule>,
     /// Number of proxies.
     pub proxies: usize,
     /// Number of coordinators. The first one is the master.
@@ -60,6 +69,8 @@ const USUAL: Scenario = Scenario {
     buckets_per_key: 1,
     may_be_wide: false,
     moves: None,
+    elastic: None,
+    schedule: None,
     proxies: 1,
     coordinators: 1,
     partitions: 2,
@@ -75,11 +86,11 @@ const USUAL: Scenario = Scenario {
     think: Duration::from_millis(400),
 };
 
-/// All scenarios.
+/// The scenarios that seeds take in turn.
 #[must_use]
 pub fn scenarios() -> Vec<Scenario> {
     use Kind::*;
-    vec![
+    let fixed = [
         Scenario { name: "calm", about: "nothing goes wrong", ..USUAL },
         Scenario {
             name: "network",
@@ -151,11 +162,12 @@ pub fn scenarios() -> Vec<Scenario> {
             fault_every: (Duration::from_millis(200), Duration::from_secs(8)),
             ..MOVING
         },
-    ]
+    ];
+    fixed.into_iter().chain(elastic::scenarios()).collect()
 }
 
 /// Five machines in two deployments.
-const MOVING: Scenario = Scenario {
+pub(crate) const MOVING: Scenario = Scenario {
     nodes: 5,
     moves: Some(0),
     proxies: 1,
@@ -222,7 +234,7 @@ const ALL: &[Kind] = &[
 /// A scenario by its name.
 #[must_use]
 pub fn scenario(name: &str) -> Option<Scenario> {
-    scenarios().into_iter().find(|scenario| scenario.name == name)
+    scenarios().into_iter().chain(elastic::schedules()).find(|scenario| scenario.name == name)
 }
 
 impl Scenario {

@@ -6,7 +6,13 @@
 
 use std::time::Duration;
 
-use crate::{chance::Chance, layout, operator::Stand, scenario::Scenario};
+use crate::{
+    chance::Chance,
+    elastic::{Elastic, REPLACE_AFTER, zone},
+    layout,
+    operator::Stand,
+    scenario::Scenario,
+};
 
 /// Settings of a file that may change without a migration.
 #[derive(Debug, Clone, PartialEq)]
@@ -141,6 +147,14 @@ impl Settings {
             format!("    background_healing_interval: {}ms\n", interval.as_millis())
         });
         for deployed in layout::deployments(scenario) {
+            if scenario.elastic == Some(Elastic::Fleet) {
+                text.push_str(&format!("  d:\n{healing}    buckets: join\n"));
+                text.push_str(&format!(
+                    "autoscale: {{min: 1, max: {}, cpu: 50%, cooldown: 5s}}\n",
+                    scenario.nodes
+                ));
+                continue;
+            }
             text.push_str(&format!(
                 "  {}:\n{healing}    hash: {{buckets_per_key: {}}}\n    buckets:\n",
                 deployed.name, deployed.buckets_per_key
@@ -148,9 +162,21 @@ impl Settings {
             for (bucket, nodes) in deployed.buckets.iter().enumerate() {
                 text.push_str(&format!("      b{}:\n", bucket + 1));
                 for node in nodes {
-                    text.push_str(&format!("        n{node}: [n{node}, 4700]\n"));
+                    text.push_str(&match scenario.elastic {
+                        None => format!("        n{node}: [n{node}, 4700]\n"),
+                        Some(_) => format!(
+                            "        n{node}: {{host: n{node}, rpc_port: 4700, zone: {}}}\n",
+                            zone(node - 1)
+                        ),
+                    });
                 }
             }
+            if scenario.elastic == Some(Elastic::Available) {
+                text.push_str("    consistency: available\n");
+            }
+        }
+        if scenario.elastic.is_some() {
+            text.push_str(&format!("auto_replace: {}s\n", REPLACE_AFTER.as_secs()));
         }
         text.push_str(&format!(
             "snapshot: {{interval: {}ms, bytes: {}MiB}}\ntombstone_grace: {}s\n\
@@ -192,7 +218,7 @@ mod tests {
                 assert_ne!(old.sha256(), new.sha256());
                 before = next;
             }
-            for bad in BAD {
+            for bad in BAD.iter().filter(|_| scenario.elastic != Some(Elastic::Fleet)) {
                 let bytes = bad.file(&scenario, &before, &first);
                 let old = Config::parse(&before.file(&scenario, &first)).expect("valid");
                 let new = String::from_utf8(bytes).ok().and_then(|text| Config::parse(&text).ok());

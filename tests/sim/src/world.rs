@@ -9,16 +9,25 @@
 //! reading order: [`processes`] · [`faults`] · [`phases`] · [`judged`] · [`rot`].
 
 mod faults;
+mod joining;
 mod judged;
 mod phases;
 mod processes;
 mod rot;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use parking_lot::Mutex;
+use tako_coordinator::Member;
 use tako_node_core::{node::Node, proxy::Proxy, replication::QuorumClient};
-use tako_types::{Incarnation, config::Published};
+use tako_types::{Incarnation, NodeId, config::Published};
 use tokio::time::{Instant, sleep};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -30,6 +39,7 @@ use crate::{
     coordinators::{Coordinators, Surroundings},
     counts::FaultCounts,
     disk::{Flipped, SimDisk},
+    elastic::Elastic,
     layout::Levels,
     lines::Lines,
     network::{HostNetwork, SimNetwork},
@@ -52,6 +62,8 @@ pub struct Asked {
 /// Machine of one node.
 struct Machine {
     id: String,
+    /// The id of its node. It differs from that of the machine if the node joins by itself.
+    node: NodeId,
     clock: SimClock,
     life: u64,
     disk: SimDisk,
@@ -74,6 +86,9 @@ struct Machine {
 
 struct RunningProcess {
     node: Option<Arc<Node>>,
+    member: Option<Arc<Member>>,
+    /// Cancelled when the process is asked to stop, or crashes.
+    stopping: CancellationToken,
     /// HTTP listener of the process.
     client_ports: Option<ClientPorts>,
     dead: CancellationToken,
@@ -116,6 +131,12 @@ struct WorldInner {
     over: CancellationToken,
     lines: Lines,
     healing: Mutex<rot::Healing>,
+    /// Number of nodes that the load needs.
+    demand: AtomicUsize,
+    /// True from the first fault until the cluster is quiet again.
+    has_faults: AtomicBool,
+    /// Times at which the network may have made a running node silent.
+    bad_network: Mutex<Vec<Range<Instant>>>,
 }
 
 impl World {
@@ -139,6 +160,7 @@ impl World {
                 folder: Incarnation::default(),
                 failing: false,
                 rotten: None,
+                node: NodeId::new(&id),
                 id,
             }
         };
@@ -163,6 +185,9 @@ impl World {
             archive: Archive::new(around.clone(), began),
             coordinators: Coordinators::new(scenario, around, chance),
             healing: Mutex::default(),
+            demand: AtomicUsize::new(scenario.nodes),
+            has_faults: AtomicBool::new(false),
+            bad_network: Mutex::default(),
             network,
             store,
             chance: Mutex::new(chance.part("world")),
@@ -228,7 +253,15 @@ impl World {
     #[must_use]
     pub fn loses_folders(&self) -> bool {
         let loses = |kind: &Kind| matches!(kind, Kind::DiskLoss | Kind::Damage | Kind::SyncError);
-        self.inner.scenario.faults.iter().any(loses)
+        // Steps close the folder of a replaced node, except with `available`.
+        let closes = self.inner.scenario.elastic.is_some_and(|it| it != Elastic::Available);
+        closes || self.inner.scenario.faults.iter().any(loses)
+    }
+
+    /// True from the first fault until the cluster is quiet again.
+    #[must_use]
+    pub fn has_faults(&self) -> bool {
+        self.inner.has_faults.load(Ordering::Relaxed)
     }
 
     /// Hash of the run's events. It differs between runs that went different ways.

@@ -96,3 +96,11 @@ fn an_unknown_scenario_is_refused_with_those_there_are() {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("calmm") && error.contains("disks (disks are lost"), "{error}");
 }
+
+#[test]
+fn the_named_schedules_of_automatic_moves_show_nothing_wrong() {
+    for schedule in tako_sim::elastic::schedules() {
+        let output = simulator(&["--seeds", "2", "--scenario", schedule.name]);
+        assert!(output.status.success(), "{}", text(&output));
+    }
+}

@@ -73,7 +73,7 @@ pub(crate) fn order(in_force: &Published, file: &Config) -> Result<Option<Order>
 }
 
 /// The configuration as if only the deployment `name` were in use.
-fn seen_from(config: &Config, name: &str) -> Config {
+pub(crate) fn seen_from(config: &Config, name: &str) -> Config {
     let mut config = config.clone();
     name.clone_into(&mut config.active);
     config.target = None;

@@ -34,7 +34,7 @@ pub(crate) struct MigrationState<'a> {
     pub(crate) order: Order,
     pub(crate) standings: &'a Standings,
     pub(crate) patient: bool,
-    /// Nodes that have been silent since an earlier phase, which has waited for them already.
+    /// Nodes that have been silent since an earlier phase, or that no other node hears.
     pub(crate) long_away: &'a BTreeSet<NodeId>,
 }
 
@@ -55,6 +55,8 @@ pub(crate) enum Next {
 pub(crate) fn next(moment: &MigrationState<'_>) -> Next {
     let Some(migration) = &moment.in_force.migration else { return Next::Hold };
     match (migration.phase, moment.order) {
+        // Nothing was written to the other deployment yet.
+        (Phase::Join, Order::Abort) => Next::Publish(Box::new(moment.file.clone()), None),
         (Phase::Join, _) => moment.join(migration),
         (Phase::WriteBoth, Order::Promote | Order::Finish) => moment.write_both(migration),
         (Phase::WriteBoth, Order::Abort) => moment.abort(migration),

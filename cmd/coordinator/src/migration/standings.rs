@@ -9,7 +9,9 @@ use std::{
 };
 
 use futures::{StreamExt, future::join_all, stream};
-use tako_flatbuf::{Network, PeerOptions, Peers, Request, RpcError, Standing};
+use tako_flatbuf::{
+    GossipState, Network, PeerOptions, Peers, Request, Response, RpcError, Standing,
+};
 use tako_node_core::snapshotter::rendezvous;
 use tako_types::{
     ClusterId, NodeId, PartitionId,
@@ -17,6 +19,8 @@ use tako_types::{
     limits::{CALL_DEADLINE, STORE_DEADLINE},
 };
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::automatic::watch::Witness;
 
 /// The status of each node that answered.
 pub type Standings = BTreeMap<NodeId, Standing>;
@@ -48,6 +52,8 @@ pub fn is_foreign(standing: &Standing, cluster: Option<ClusterId>) -> bool {
 /// Longest time for the status of one node. It has a few pages, each with its own deadline. Updates
 /// to a coordinator wait meanwhile.
 const STANDING_MAX: Duration = Duration::from_secs(10);
+/// Nodes give each other as much time for gossip.
+const WITNESS_DEADLINE: Duration = Duration::from_secs(1);
 /// Longest pause after a step. The pause leaves the processors to requests, for three times as long
 /// as the step took. A longer step mostly waited for the store, and kept no processor busy.
 const REST_MAX: Duration = Duration::from_millis(75);
@@ -66,8 +72,18 @@ impl Nodes {
 
     /// The status of every node of both deployments, without nodes that do not answer.
     pub async fn standings(&self, document: &Published) -> Standings {
-        let nodes = addresses(document);
+        self.standings_of(document, |_| true).await
+    }
+
+    /// The status of the nodes that `is_asked` selects.
+    pub(crate) async fn standings_of(
+        &self,
+        document: &Published,
+        is_asked: impl Fn(&NodeId) -> bool,
+    ) -> Standings {
+        let mut nodes = addresses(document);
         self.peers.retain(|address| nodes.values().any(|known| known == address));
+        nodes.retain(|node, _| is_asked(node));
         let number = document.epoch.number;
         let all = nodes.iter().map(async |(node, address)| {
             let asked = timeout(STANDING_MAX, self.standing(number, address)).await;
@@ -78,6 +94,27 @@ impl Nodes {
                     tracing::debug!(%node, "no standing: {}", error.message);
                     None
                 }
+            }
+        });
+        join_all(all).await.into_iter().flatten().collect()
+    }
+
+    /// Asks every node for its state, and for the nodes that it hears.
+    pub(crate) async fn witnesses(&self, document: &Published) -> BTreeMap<NodeId, Witness> {
+        let nodes = addresses(document);
+        self.peers.retain(|address| nodes.values().any(|known| known == address));
+        let all = nodes.iter().map(async |(node, address)| {
+            let request = Request::Gossip(GossipState::of_observer());
+            match self
+                .peers
+                .get(address)
+                .call(document.epoch.number, WITNESS_DEADLINE, request)
+                .await
+            {
+                Ok(Response::Gossip(GossipState { node: id, state, heard, .. })) if id == *node => {
+                    Some((id, Witness { state, heard }))
+                }
+                _ => None,
             }
         });
         join_all(all).await.into_iter().flatten().collect()
@@ -149,16 +186,8 @@ fn at_once(steps: &BTreeMap<PartitionId, Vec<NodeId>>) -> usize {
 
 /// The RPC addresses of the nodes of both deployments.
 fn addresses(document: &Published) -> BTreeMap<NodeId, String> {
-    let other = document.migration.as_ref().map(|migration| &migration.other);
-    let deployments = [Some(&document.config.active), other];
-    deployments
-        .into_iter()
-        .flatten()
-        .filter_map(|name| document.config.deployments.get(name))
-        .flat_map(|deployment| deployment.nodes())
-        .filter_map(|node| document.node(&node.id))
-        .map(|node| (node.id.clone(), node.rpc_address().to_string()))
-        .collect()
+    let ids = document.nodes().map(|node| &node.id);
+    ids.filter_map(|id| Some((id.clone(), document.rpc_address(id)?.to_owned()))).collect()
 }
 
 #[cfg(test)]

@@ -91,6 +91,8 @@ pub(super) async fn on_cluster(State(gateway): State<Arc<Gateway>>) -> Json<Valu
         "ring": layout::ring(&current, deployment),
         "migration": layout::migration(&current, step_of),
         "nodes": nodes,
+        "replaced": deployment.away().map(|node| node.id.as_str()).collect::<Vec<_>>(),
+        "asleep": current.is_asleep(),
     }))
 }
 
@@ -104,6 +106,7 @@ fn node_status(
         "bucket": current.bucket_of(&node.id),
         "deployment": deployment_of(current, &node.id),
         "zone": node.zone,
+        "joined": current.token_of(&node.id).is_some(),
         "rpc": node.rpc_address().to_string(),
         "http": node.http_address().map(|address| address.to_string()),
         "partitions": current.partitions_of(&node.id).len(),

@@ -61,6 +61,7 @@ pub(super) fn migration(
         .then(|| moving.iter().filter(|p| is_past(document, migration, **p, &step_of)).count());
     json!({
         "phase": migration.phase.as_str(),
+        "automatic": document.moves_by_itself(),
         "from": from.name,
         "to": to.name,
         "moving": moving.len(),

@@ -134,6 +134,14 @@ fn write(serving: &QuorumClient, out: &mut Families) {
         "Reads that asked one more replica, as the first was slow.",
         load(&own.hedges),
     );
+    let help = "Reads and writes that settled for less than a quorum, with consistency: available.";
+    out.counter("tako_below_quorum_total", help, load(&own.lowered));
+    let away = current.config.active_deployment().away().count();
+    out.gauge(
+        "tako_replaced_nodes",
+        "Configured nodes whose partitions others have taken.",
+        away as f64,
+    );
     let health = serving.health();
     out.gauge(
         "tako_spare_nodes",

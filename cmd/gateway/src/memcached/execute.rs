@@ -58,8 +58,7 @@ async fn execute_one(port: &Port, operation: Operation) -> Outcome {
         }
         Operation::Change(change) => {
             add(&counters.cmd_change, 1);
-            // On the heap, because otherwise every get would reserve room for it.
-            let changed = Box::pin(serving.change_patiently(&change, deadline)).await;
+            let changed = serving.change_or_delete(&change, deadline).await;
             let found = match &changed {
                 Ok(ChangeOutcome::Done { .. } | ChangeOutcome::Cannot(_)) => Some(Found::Hit),
                 Ok(ChangeOutcome::Fails { version: Some(_) }) => Some(Found::Other),

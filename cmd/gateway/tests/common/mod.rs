@@ -220,6 +220,7 @@ async fn start_node(
     (id, segments): (&str, &Arc<Segments>),
 ) -> Arc<Node> {
     let options = NodeOptions {
+        claim: None,
         id: NodeId::new(id),
         var: dir.path().join(id),
         source: ConfigSource::File(dir.path().join("config.yaml")),

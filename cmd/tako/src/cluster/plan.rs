@@ -95,7 +95,9 @@ impl ClusterPlan {
         let active = config.active_deployment();
         let target = config.target_deployment().into_iter().flat_map(|it| it.nodes());
         let new = target.filter(|node| active.nodes().all(|known| known.id != node.id));
-        let nodes: Vec<_> = active.nodes().chain(new).collect();
+        let is_configured = |node: &&NodeConfig| !active.automatic.joined.contains_key(&node.id);
+        let nodes: Vec<_> =
+            active.nodes().chain(new).chain(active.away()).filter(is_configured).collect();
         let memory = share_of_memory(nodes.len());
         for node in nodes {
             let mut arguments = vec!["--id".into(), node.id.to_string()];

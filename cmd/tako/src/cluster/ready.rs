@@ -31,6 +31,10 @@ const SAY_EVERY: Duration = Duration::from_secs(10);
 /// Fails if a process shows a certificate that is refused, because waiting cannot cure that.
 pub(super) async fn wait(plan: &ClusterPlan, http: &Http) -> Result<(), Failure> {
     wait_for_quorums(plan, http).await?;
+    if plan.of(Role::Node).next().is_none() {
+        say("the configuration names no node; start some with `tako node --join`");
+        return Ok(());
+    }
     let proxies = plan.processes.iter().filter(|process| process.role == Role::Proxy);
     let all = async {
         for address in proxies.filter_map(Planned::http) {
@@ -93,9 +97,10 @@ async fn wait_for_quorums(plan: &ClusterPlan, http: &Http) -> Result<(), Failure
 async fn missing(plan: &ClusterPlan, http: &Http) -> Result<Option<String>, Failure> {
     let (mut silent, mut reasons) = (Vec::new(), Vec::new());
     let mut proxies_ready = true;
+    let path = if plan.of(Role::Node).next().is_some() { "/readyz" } else { "/healthz" };
     for process in &plan.processes {
         let Some(address) = process.http() else { continue };
-        let Err(reason) = ask(http, address, "/readyz").await else { continue };
+        let Err(reason) = ask(http, address, path).await else { continue };
         let is_proxy = process.role == Role::Proxy;
         proxies_ready &= !is_proxy;
         match reason {

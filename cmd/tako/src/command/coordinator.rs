@@ -8,7 +8,7 @@ use tako_gateway::{EventLog, event_routes};
 use tako_snapshot::{Store, StoreSettings};
 use tako_types::{SystemClock, config::Address};
 
-use super::check;
+use super::{autoscale::ScaleCommand, check};
 use crate::{
     arguments::ProcessArgs,
     failure::Failure,
@@ -55,6 +55,9 @@ pub(crate) struct CoordinatorArgs {
     /// HTTP port, instead of the configured one
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
+    /// With `autoscale`: run this program with the wanted number of joining nodes, whenever it changes
+    #[arg(long, value_name = "PROGRAM")]
+    scale_command: Option<PathBuf>,
 }
 
 pub(crate) async fn run(args: CoordinatorArgs, events: Arc<EventLog>) -> Result<ExitCode, Failure> {
@@ -70,6 +73,7 @@ pub(crate) async fn run(args: CoordinatorArgs, events: Arc<EventLog>) -> Result<
     let var = args.process.folder()?;
     let mut options = CoordinatorOptions::new(args.id.as_str(), args.config.clone(), var, network);
     options.more_routes = event_routes(events.clone(), args.id.as_str());
+    options.node_group = args.scale_command.map(|program| Arc::new(ScaleCommand(program)) as _);
     options.bind = args.port.map(|port| {
         let configured = config.coordinators.get(&args.id);
         let host = configured.map_or("127.0.0.1", |address| address.host.as_str()).to_owned();

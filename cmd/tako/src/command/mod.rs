@@ -1,5 +1,6 @@
 //! The subcommands, one for each file: their arguments, their help, and the code that starts them.
 
+pub(crate) mod autoscale;
 pub(crate) mod bench;
 pub(crate) mod check;
 pub(crate) mod completions;

@@ -1,13 +1,21 @@
 //! `tako node`: runs one node, with its RPC port and, if configured, its ports for clients.
 //!
-//! Order of a shutdown: refuse new HTTP requests, complete open ones, drain the node, close it.
+//! Order of a shutdown: a joined node hands its partitions over. Then refuse new HTTP requests, complete open
+//! ones, drain the node, close it.
+
+mod join;
+mod meter;
 
 use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use clap::Args;
+use tako_coordinator::Member;
 use tako_gateway::EventLog;
 use tako_journal::{Blocking, FsDisk};
-use tako_node_core::node::{JOURNAL_FILE_BYTES, Node, NodeError, NodeOptions};
+use tako_node_core::{
+    configuration::ConfigSource,
+    node::{JOURNAL_FILE_BYTES, Node, NodeError, NodeOptions},
+};
 use tako_segments::Segments;
 use tako_snapshot::{Store, StoreSettings};
 use tako_types::{
@@ -15,6 +23,7 @@ use tako_types::{
     config::{parse_duration, parse_size},
     limits::HEALING_INTERVAL_MIN,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::seed;
 use crate::{
@@ -33,6 +42,7 @@ use crate::{
 const AFTER_HELP: &str = "\
 Examples:
   tako node --id n1 --coordinator localhost:17400
+  tako node --join localhost:17400 --zone a
   tako node --id n1 --config examples/standalone.yaml --var /var/lib/tako
   tako node --id n1 --coordinator c1.internal:4710 --store s3://bucket/prefix --tls /etc/tako/tls \
     --tokens /etc/tako/tokens.yaml
@@ -45,6 +55,9 @@ configurations in VAR/etc/node-ID.
 The object store is --store, otherwise the configured one, otherwise the folder VAR/store. For S3 set
 AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.
 
+With --join, the coordinator assigns an id, which is kept in VAR/join. At SIGTERM, such a node first
+hands its partitions to the others.
+
 Signals: SIGTERM or SIGINT drains the node and ends it; a second one ends it at once, without loss of
 acknowledged writes. SIGHUP or SIGUSR1 looks for a new configuration at once. Exit codes: tako --help.";
 
@@ -52,11 +65,13 @@ acknowledged writes. SIGHUP or SIGUSR1 looks for a new configuration at once. Ex
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct NodeArgs {
-    /// The id of this node in the configuration
-    #[arg(long, value_name = "ID")]
-    id: String,
+    /// The id of this node in the configuration; with --join, the preferred one
+    #[arg(long, value_name = "ID", required_unless_present = "join")]
+    id: Option<String>,
     #[command(flatten)]
     source: ConfigSourceArgs,
+    #[command(flatten)]
+    join: join::JoinArgs,
     #[command(flatten)]
     process: ProcessArgs,
     #[command(flatten)]
@@ -90,10 +105,11 @@ pub(crate) struct NodeArgs {
     /// that of the control group]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     memory: Option<u64>,
-    /// Time to write the journal's entries to the object store at shutdown
+    /// Time to write the journal's entries to the object store at shutdown; with --join, as much again to leave
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30s")]
     drain_timeout: Duration,
-    /// If this node has lost its data, serve even if some replicas cannot be reached; may lose writes
+    /// If this node has lost its data, serve even if some replicas cannot be reached; with --join, take the place of
+    /// any joined node that does not answer. May lose writes
     #[arg(long)]
     accept_loss: bool,
 }
@@ -102,27 +118,42 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     let upkeep = LowPriority::start()?;
     let shutdown = signals::shutdown(args.process.stop_with_parent)?;
     let looks = signals::Looks::new()?;
-    let otlp = Otlp::start(&args.process.otlp, "node", &args.id)?;
     let failed_writes = kept_in(args.failed_writes.as_deref())?;
     let security = Security::open(args.process.insecure, &args.process.tls, &args.access)?;
     security.watch(shutdown.clone());
-    let id = NodeId::new(&args.id);
     let instead = ListenOverride { host: args.listen.clone(), rpc: args.rpc_listen.clone() };
     let sql = sql_worker::options()
         .map_err(|error| Failure::unavailable(format!("cannot find this program: {error}")))?;
     let segments = Segments::new(Some(sql));
+    let (var, network) = (args.process.folder()?, security.network(instead.clone()));
+    let store =
+        args.store.as_deref().map(|url| Store::open(&StoreSettings::url(url))).transpose()?;
+    let joins = !args.join.join.is_empty();
+    let source = if joins {
+        ConfigSource::Coordinators(args.join.join.clone())
+    } else {
+        args.source.source()
+    };
+    let given = args.id.as_deref().map(NodeId::new);
+    let mut member = Member::new(network.clone(), &source, given.clone());
+    let id = match given.filter(|_| !joins) {
+        Some(id) => id,
+        None => match shutdown.run_until_cancelled(join::join(&args, &var, &mut member)).await {
+            Some(joined) => joined?,
+            None => return Ok(ExitCode::SUCCESS),
+        },
+    };
+    let otlp = Otlp::start(&args.process.otlp, "node", id.as_str())?;
     let options = NodeOptions {
         id: id.clone(),
-        var: args.process.folder()?,
-        source: args.source.source(),
-        store: match args.store.as_deref() {
-            Some(url) => Some(Store::open(&StoreSettings::url(url))?),
-            None => None,
-        },
+        claim: None,
+        var: var.clone(),
+        source,
+        store,
         accept_loss: args.accept_loss,
         clock: Arc::new(SystemClock),
         seed: seed(),
-        network: security.network(instead.clone()),
+        network,
         disk: Arc::new(FsDisk),
         blocking: Blocking::Threads,
         upkeep: upkeep.upkeep(),
@@ -131,13 +162,13 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
         healing_interval_min: HEALING_INTERVAL_MIN,
         segments: Some(segments.service()),
     };
-    let node = match Node::start(options, shutdown.clone()).await {
+    let node = match member.start(options, shutdown.clone()).await {
         Ok(node) => node,
         Err(NodeError::Stopped) => return Ok(ExitCode::SUCCESS),
         Err(error) => return Err(error.into()),
     };
     looks.pass_to(node.look.clone());
-    let ports = (args.port, args.memcached_port);
+    let ports = if joins { (None, None) } else { (args.port, args.memcached_port) };
     let mut client_listeners =
         match client_listeners(&node, &id, ports, (instead.host, args.trough), &security).await {
             Ok(client_listeners) => client_listeners,
@@ -153,17 +184,18 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     tracing::info!(node = %id, %client_listeners, %store, "node listens");
     let (serving, certificates) = (node.serving.clone(), security.certificates.clone());
     otlp.metrics_of(move || tako_gateway::metrics(&serving, certificates.as_deref()));
-    let replaced = async {
-        node.replaced().await;
-        shutdown.cancel();
-    };
-    let serving = client_listeners.serve(&node.serving, events, &security, &shutdown);
+    let closing = CancellationToken::new();
+    let serving = client_listeners.serve(&node.serving, events, &security, &closing);
     let ((), was_replaced) = tokio::join!(serving, async {
+        let _closes = closing.drop_guard_ref();
         tokio::select! {
             biased;
-            () = replaced => true,
-            () = shutdown.cancelled() => false,
+            () = node.replaced() => return true,
+            () = member.report(&node.serving, Some(meter::meter(var, args.memory))) => return true,
+            () = shutdown.cancelled() => {}
         }
+        member.leave(args.drain_timeout).await;
+        false
     });
     if was_replaced {
         // The node alone holds no write that was acknowledged since then, so there is nothing to drain.
@@ -176,6 +208,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     }
     tracing::info!("draining for at most {:?}", args.drain_timeout);
     node.drain(args.drain_timeout).await;
+    member.vacate(&node).await;
     otlp.stop().await;
     tracing::info!("stopped");
     Ok(ExitCode::SUCCESS)

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, process::ExitCode, sync::Arc};
 
 use clap::Args;
+use tako_coordinator::Member;
 use tako_gateway::EventLog;
 use tako_journal::FsDisk;
 use tako_node_core::proxy::{Proxy, ProxyOptions};
@@ -90,6 +91,7 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
         network: security.network(ListenOverride::default()),
         disk: Arc::new(FsDisk),
     };
+    let member = Member::new(options.network.clone(), &options.source, Some(options.id.clone()));
     let Some(proxy) = Proxy::start(options, shutdown.clone()).await? else {
         return Ok(ExitCode::SUCCESS);
     };
@@ -97,7 +99,8 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     tracing::info!(proxy = args.id, %client_listeners, "proxy listens");
     let (serving, certificates) = (proxy.serving.clone(), security.certificates.clone());
     otlp.metrics_of(move || tako_gateway::metrics(&serving, certificates.as_deref()));
-    client_listeners.serve(&proxy.serving, events, &security, &shutdown).await;
+    let reporting = shutdown.run_until_cancelled(member.report(&proxy.serving, None));
+    tokio::join!(client_listeners.serve(&proxy.serving, events, &security, &shutdown), reporting);
     proxy.stop().await;
     otlp.stop().await;
     tracing::info!("stopped");

@@ -3,6 +3,7 @@
 //! All tests are one binary, so that each port is assigned only once (`support`). Every wait has a deadline
 //! and ends with the awaited event. A failed test prints the logs.
 
+mod automatic;
 mod backup;
 mod check;
 mod client;

@@ -374,6 +374,31 @@ impl Cluster {
         self.by_hand.push(child.spawn().expect("it starts"));
     }
 
+    /// Starts a node with `--join`, in the folder of this machine.
+    pub(crate) fn join(&mut self, machine: &str) -> Pid {
+        let log =
+            File::create(self.var().join(format!("log/machine-{machine}.log"))).expect("a log");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_tako"));
+        command.args([
+            "node",
+            "--stop-with-parent",
+            "--join",
+            &format!("127.0.0.1:{}", self.coordinator),
+        ]);
+        command.arg("--var").arg(self.folder.path().join(machine)).args(&self.arguments);
+        if self.arguments.is_empty() {
+            command.arg("--store").arg(self.var().join("store"));
+        }
+        command.envs(self.environment.iter().cloned()).stdin(Stdio::piped()).stderr(log);
+        pid_of(self.by_hand.push_mut(command.spawn().expect("it starts")))
+    }
+
+    /// Sends a signal to a process that was started by hand, and waits for its end.
+    pub(crate) fn end_by_hand(&mut self, pid: Pid, how: Signal) -> ExitStatus {
+        signal(pid, how);
+        must_end(self.by_hand.iter_mut().find(|child| pid_of(child) == pid).expect("it is ours"))
+    }
+
     /// Starts a process as a person would. It ends with the test.
     pub(crate) fn start_by_hand(&mut self, role: &str, id: &str) {
         let log = File::create(self.var().join(format!("log/{id}.log"))).expect("a log");

@@ -11,8 +11,8 @@
 use sha2::{Digest, Sha256};
 
 use super::{
-    BackupRule, ClusterSettings, Config, Deployment, NodeConfig, Secret, StoreSettings,
-    format_duration, format_size, scalar::parse_bool,
+    Automatic, Autoscale, BackupRule, Bucket, ClusterSettings, Config, Deployment, NodeConfig,
+    Secret, StoreSettings, format_duration, format_size, scalar::parse_bool,
 };
 
 /// A value to write.
@@ -157,6 +157,52 @@ fn cluster(settings: &ClusterSettings, mask: bool, add: &mut impl FnMut(&str, Tr
         };
         add("backups", Tree::List(settings.backups.iter().map(rule).collect()));
     }
+    if let Some(after) = settings.auto_replace {
+        add("auto_replace", time(after));
+    }
+    if let Some(rule) = &settings.autoscale {
+        add("autoscale", autoscale(rule));
+    }
+}
+
+/// A map of the entries that have a value.
+fn present(entries: Vec<(&str, Option<Tree>)>) -> Tree {
+    Tree::Map(
+        entries.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
+    )
+}
+
+fn autoscale(rule: &Autoscale) -> Tree {
+    let percent = |percent: u8| text(format!("{percent}%"));
+    let time = |duration| text(format_duration(duration));
+    present(vec![
+        ("min", Some(word(rule.min))),
+        ("max", Some(word(rule.max))),
+        ("cpu", Some(percent(rule.cpu))),
+        ("memory", rule.memory.map(percent)),
+        ("disk", rule.disk.map(percent)),
+        ("latency", rule.latency.map(time)),
+        ("cooldown", Some(time(rule.cooldown))),
+        ("sleep_after", rule.sleep_after.map(time)),
+    ])
+}
+
+fn automatic(state: &Automatic) -> Tree {
+    let joined = state.joined.iter().map(|(id, token)| (id.to_string(), text(token)));
+    present(vec![
+        ("derived_from", state.derived_from.as_ref().map(text)),
+        ("copies", state.copies.map(word)),
+        ("joined", (!state.joined.is_empty()).then(|| Tree::Map(joined.collect()))),
+        ("away", (!state.away.is_empty()).then(|| buckets(&state.away))),
+    ])
+}
+
+fn buckets(buckets: &[Bucket]) -> Tree {
+    let bucket = |bucket: &Bucket| {
+        let nodes = bucket.nodes.iter().map(|item| (item.id.to_string(), node(item)));
+        (bucket.name.clone(), Tree::Map(nodes.collect()))
+    };
+    Tree::Map(buckets.iter().map(bucket).collect())
 }
 
 fn store(settings: &StoreSettings, mask: bool) -> Tree {
@@ -177,12 +223,9 @@ fn store(settings: &StoreSettings, mask: bool) -> Tree {
 }
 
 fn deployment(deployment: &Deployment) -> Tree {
-    let weights = deployment.buckets.iter().map(|b| (b.name.clone(), word(b.weight)));
-    let buckets = deployment.buckets.iter().map(|bucket| {
-        let nodes = bucket.nodes.iter().map(|item| (item.id.to_string(), node(item)));
-        (bucket.name.clone(), Tree::Map(nodes.collect()))
-    });
-    map([
+    let all = deployment.buckets.iter().chain(&deployment.automatic.away);
+    let weights = all.map(|b| (b.name.clone(), word(b.weight)));
+    let mut tree = map([
         ("read_repair", word(deployment.read_repair)),
         ("background_healing", word(deployment.background_healing)),
         (
@@ -198,8 +241,14 @@ fn deployment(deployment: &Deployment) -> Tree {
             ]),
         ),
         ("weights", Tree::Row(weights.collect())),
-        ("buckets", Tree::Map(buckets.collect())),
-    ])
+        ("buckets", buckets(&deployment.buckets)),
+    ]);
+    if let Tree::Map(entries) = &mut tree
+        && deployment.automatic != Automatic::default()
+    {
+        entries.push(("automatic".to_owned(), automatic(&deployment.automatic)));
+    }
+    tree
 }
 
 fn node(node: &NodeConfig) -> Tree {

@@ -36,19 +36,26 @@ pub(super) fn named<T>(
         .collect()
 }
 
-pub(super) struct BadName(String);
+const NAME_FORM: &str =
+    "use letters, digits, `.`, `_` and `-`, beginning with a letter, digit or `_`";
+
+/// The reason why a text is no name.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}; {NAME_FORM}")]
+pub struct BadName(String);
 
 impl BadName {
     pub(super) fn into_error(self, path: &str, line: usize, column: usize) -> ConfigError {
-        ConfigError::new(path, self.0)
-            .at(line, column)
-            .remedy("use letters, digits, `.`, `_` and `-`, beginning with a letter, digit or `_`")
+        ConfigError::new(path, self.0).at(line, column).remedy(NAME_FORM)
     }
 }
 
 /// Checks a name. Names become parts of file paths and of paths in the object store, so few
 /// characters are allowed.
-pub(super) fn check_name(name: &str) -> Result<(), BadName> {
+///
+/// # Errors
+/// [`BadName`].
+pub fn check_name(name: &str) -> Result<(), BadName> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     if name.is_empty() || NAME_BYTES_MAX < name.len() {
         return Err(BadName(format!("a name has 1 to {NAME_BYTES_MAX} bytes, not {}", name.len())));

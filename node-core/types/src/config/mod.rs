@@ -7,6 +7,7 @@
 //! Nodes and proxies look everything up in [`Published`]. Calls: nothing of ours. Called by: the
 //! ring, the coordinator, every node, proxy and command. No files, no network, no clock.
 
+mod automatic;
 mod canonical;
 mod change;
 mod error;
@@ -21,8 +22,10 @@ mod validate;
 mod warn;
 mod yaml;
 
+pub use automatic::{Automatic, Autoscale, Claim, VACANT};
 pub use change::{check_change, check_startable};
 pub use error::ConfigError;
+pub use fields::{BadName, check_name};
 pub use migration::{Migration, Phase, Placement, ReplicaSet};
 pub use model::{
     Address, BackupRule, Bucket, CacheSettings, ClusterSettings, Compression, Config, Consistency,

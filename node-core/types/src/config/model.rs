@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use super::{Automatic, Autoscale};
 use crate::{
     ClusterId, NodeId,
     limits::{PARTITIONS_DEFAULT, REQUEST_DEADLINE, VALUE_BYTES_MAX_DEFAULT},
@@ -114,6 +115,8 @@ pub struct Deployment {
     pub consistency: Consistency,
     /// The buckets, sorted by name; at least `buckets_per_key`.
     pub buckets: Vec<Bucket>,
+    /// The part that the coordinator maintains.
+    pub automatic: Automatic,
 }
 
 impl Deployment {
@@ -187,6 +190,8 @@ pub enum Consistency {
     One,
     /// W = N, R = 1.
     All,
+    /// As `Quorum`, but plain reads and writes go on while one replica answers.
+    Available,
 }
 
 impl Consistency {
@@ -197,6 +202,7 @@ impl Consistency {
             Self::Quorum => "quorum",
             Self::One => "one",
             Self::All => "all",
+            Self::Available => "available",
         }
     }
 }
@@ -272,6 +278,10 @@ pub struct ClusterSettings {
     pub plus_is_space: Option<bool>,
     /// Backups that the coordinator makes by itself. Each rule has a different `every`.
     pub backups: Vec<BackupRule>,
+    /// Time of silence after which other nodes take a node's partitions; `None` means never.
+    pub auto_replace: Option<Duration>,
+    /// Rule for the wanted number of nodes.
+    pub autoscale: Option<Autoscale>,
 }
 
 /// A rule for regular backups.
@@ -297,6 +307,8 @@ impl Default for ClusterSettings {
             memcached_flush_all: false,
             plus_is_space: None,
             backups: Vec::new(),
+            auto_replace: None,
+            autoscale: None,
         }
     }
 }

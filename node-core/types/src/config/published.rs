@@ -22,6 +22,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     Config, ConfigError, Deployment, Migration, NodeConfig, Phase, Placement, Quorum, ReplicaSet,
+    VACANT,
 };
 use crate::{Epoch, ErrorKind, NodeId, PartitionId, limits::PUBLISHED_BYTES_MAX};
 
@@ -102,7 +103,8 @@ struct Located {
     bucket: usize,
     /// Its index in the bucket.
     index: usize,
-    rpc_address: String,
+    /// `None` for a vacant place.
+    rpc_address: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -223,7 +225,9 @@ impl Published {
         for name in other.into_iter().chain([&config.active]) {
             for (bucket_index, bucket) in config.deployments[name].buckets.iter().enumerate() {
                 for (index, node) in bucket.nodes.iter().enumerate() {
-                    let rpc_address = node.rpc_address().to_string();
+                    let token = config.deployments[name].automatic.joined.get(&node.id);
+                    let is_taken = token.is_none_or(|token| token != VACANT);
+                    let rpc_address = is_taken.then(|| node.rpc_address().to_string());
                     let (deployment, bucket) = (name.clone(), bucket_index);
                     let located = Located { deployment, bucket, index, rpc_address };
                     node_index.insert(node.id.clone(), located);
@@ -342,10 +346,10 @@ impl Published {
         Some(&self.config.deployments[deployment].buckets[*bucket].nodes[*index])
     }
 
-    /// Address of a node's RPC server, as [`NodeConfig::rpc_address`] prints it.
+    /// Address of a node's RPC server, as [`NodeConfig::rpc_address`] prints it. A vacant place has none.
     #[must_use]
     pub fn rpc_address(&self, id: &NodeId) -> Option<&str> {
-        self.node_index.get(id).map(|located| located.rpc_address.as_str())
+        self.node_index.get(id)?.rpc_address.as_deref()
     }
 
     /// Name of the bucket that contains a node.

@@ -14,6 +14,8 @@ pub struct Quorum {
     pub w: usize,
     /// Replicas that must answer a read.
     pub r: usize,
+    /// True if plain requests settle for fewer replicas while too few answer.
+    pub may_lower: bool,
 }
 
 /// The error for a requested number of replicas that is out of range.
@@ -40,14 +42,14 @@ impl Quorum {
     /// Returns the numbers of a consistency level for `n` replicas (at least 1).
     #[must_use]
     pub fn of(consistency: Consistency, n: usize) -> Self {
-        let n = n.max(1);
+        let (n, may_lower) = (n.max(1), consistency == Consistency::Available);
         match consistency {
-            Consistency::Quorum => {
+            Consistency::Quorum | Consistency::Available => {
                 let w = n / 2 + 1;
-                Self { n, w, r: n - w + 1 }
+                Self { n, w, r: n - w + 1, may_lower }
             }
-            Consistency::One => Self { n, w: 1, r: 1 },
-            Consistency::All => Self { n, w: n, r: 1 },
+            Consistency::One => Self { n, w: 1, r: 1, may_lower },
+            Consistency::All => Self { n, w: n, r: 1, may_lower },
         }
     }
 
@@ -61,7 +63,19 @@ impl Quorum {
             Some(asked) if asked == 0 || n < asked => Err(QuorumError { name, asked, n }),
             asked => Ok(asked.unwrap_or(default)),
         };
-        Ok(Self { n, r: check("r", r, self.r)?, w: check("w", w, self.w)? })
+        Ok(Self { r: check("r", r, self.r)?, w: check("w", w, self.w)?, ..self })
+    }
+
+    /// Fewest replicas with which a set serves plain reads and writes.
+    #[must_use]
+    pub fn least_of_read(&self) -> usize {
+        if self.may_lower { 1 } else { self.r.max(self.w) }
+    }
+
+    /// Fewest replicas with which a set takes plain writes.
+    #[must_use]
+    pub fn least_of_written(&self) -> usize {
+        if self.may_lower { 1 } else { self.w }
     }
 
     /// Number of replicas that must be asked to reach at least one replica of every acknowledged
@@ -93,7 +107,7 @@ mod tests {
     #[test]
     fn a_request_may_ask_for_what_there_is_and_no_more() {
         let quorum = Quorum::of(Consistency::Quorum, 3);
-        assert_eq!(quorum.with(Some(3), Some(1)), Ok(Quorum { n: 3, w: 1, r: 3 }));
+        assert_eq!(quorum.with(Some(3), Some(1)), Ok(Quorum { w: 1, r: 3, ..quorum }));
         assert_eq!(quorum.with(None, None), Ok(quorum));
         assert!(quorum.with(Some(0), None).is_err());
         let error = quorum.with(None, Some(4)).expect_err("too many");

@@ -6,6 +6,8 @@
 //! module reads the spellings of older systems: `background_repair*`, and node addresses as lists
 //! of two or three.
 
+mod automatic;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -64,6 +66,8 @@ const ROOT_KEYS: &[&str] = &[
     "memcached_flush_all",
     "plus_is_space",
     "backups",
+    "auto_replace",
+    "autoscale",
 ];
 const DEPLOYMENT_KEYS: &[&str] = &[
     "read_repair",
@@ -75,6 +79,7 @@ const DEPLOYMENT_KEYS: &[&str] = &[
     "hash",
     "buckets",
     "weights",
+    "automatic",
 ];
 const STORE_KEYS: &[&str] = &[
     "url",
@@ -96,6 +101,17 @@ impl Config {
         let config = read(&root)?;
         validate::check(&config, &root)?;
         Ok(config)
+    }
+
+    /// Checks a configuration that a program has built or changed.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for the first problem. It has no line, because no person has seen the text.
+    pub fn checked(&self) -> Result<Self, ConfigError> {
+        Self::parse(&self.to_yaml()).map_err(|mut error| {
+            (error.line, error.column) = (None, None);
+            error
+        })
     }
 }
 
@@ -178,6 +194,8 @@ fn cluster(fields: &Fields<'_>) -> Result<ClusterSettings, ConfigError> {
         memcached_flush_all: fields.optional("memcached_flush_all", boolean)?.unwrap_or_default(),
         plus_is_space: fields.optional("plus_is_space", boolean)?,
         backups: fields.optional("backups", backups)?.unwrap_or_default(),
+        auto_replace: fields.optional("auto_replace", automatic::auto_replace)?.flatten(),
+        autoscale: fields.optional("autoscale", automatic::autoscale)?.flatten(),
     })
 }
 
@@ -332,8 +350,16 @@ fn deployment(path: &str, entry: &Entry) -> Result<Deployment, ConfigError> {
             named(path, value, |path, entry| weight(path, &entry.value))
         })?
         .unwrap_or_default();
-    let buckets = fields.required("buckets", |path, value| named(path, value, bucket_nodes))?;
-    if let Some(key) = weights.keys().find(|key| !buckets.contains_key(*key)) {
+    let is_join = fields.entry("buckets").is_some_and(|entry| automatic::is_join(&entry.value));
+    let buckets = match is_join {
+        true => BTreeMap::new(),
+        false => fields.required("buckets", |path, value| named(path, value, bucket_nodes))?,
+    };
+    let state = fields
+        .optional("automatic", |path, value| automatic::state(path, value, &weights))?
+        .unwrap_or_default();
+    let is_away = |key: &String| state.away.iter().any(|bucket| bucket.name == *key);
+    if let Some(key) = weights.keys().find(|key| !buckets.contains_key(*key) && !is_away(key)) {
         let near = nearest(key, buckets.keys().map(String::as_str));
         let error = ConfigError::new(format!("{path}.weights.{key}"), "there is no such bucket");
         return Err(Positions::of_entry(path, entry).locate(with_hint(error, near)));
@@ -344,7 +370,7 @@ fn deployment(path: &str, entry: &Entry) -> Result<Deployment, ConfigError> {
     let interval = fields
         .optional("background_healing_interval", duration)?
         .or(fields.optional("background_repair_interval", duration)?);
-    Ok(Deployment {
+    let mut deployment = Deployment {
         name: entry.key.clone(),
         read_repair: flag("read_repair")?.unwrap_or(true),
         background_healing: healing.unwrap_or(true),
@@ -353,18 +379,31 @@ fn deployment(path: &str, entry: &Entry) -> Result<Deployment, ConfigError> {
         points_per_bucket: points_per_bucket.unwrap_or(POINTS_PER_BUCKET_DEFAULT),
         consistency: fields
             .optional("consistency", |path, value| {
-                let levels = [Consistency::Quorum, Consistency::One, Consistency::All];
+                let levels = [
+                    Consistency::Quorum,
+                    Consistency::One,
+                    Consistency::All,
+                    Consistency::Available,
+                ];
                 word(path, value, &levels, |level| level.as_str())
             })?
             .unwrap_or_default(),
-        buckets: buckets
-            .into_iter()
-            .map(|(name, nodes)| {
-                let weight = weights.get(&name).copied().unwrap_or(1.0);
-                Bucket { name, weight, nodes }
-            })
-            .collect(),
-    })
+        buckets: weighed(buckets, &weights),
+        automatic: state,
+    };
+    if is_join {
+        automatic::begin_asleep(&mut deployment);
+    }
+    Ok(deployment)
+}
+
+fn weighed(
+    buckets: BTreeMap<String, Vec<NodeConfig>>,
+    weights: &BTreeMap<String, f64>,
+) -> Vec<Bucket> {
+    let bucket =
+        |(name, nodes)| Bucket { weight: weights.get(&name).copied().unwrap_or(1.0), name, nodes };
+    buckets.into_iter().map(bucket).collect()
 }
 
 fn weight(path: &str, value: &Value) -> Result<f64, ConfigError> {

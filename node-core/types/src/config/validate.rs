@@ -138,7 +138,15 @@ fn deployment(deployment: &Deployment) -> Result<(), ConfigError> {
             .remedy("lower points_per_bucket or the weights"));
     }
     let mut seen: HashMap<_, &str> = HashMap::new();
-    for bucket in &deployment.buckets {
+    if let Some(both) =
+        deployment.automatic.away.iter().find(|it| deployment.bucket(&it.name).is_some())
+    {
+        let path = format!("{path}.buckets.{}", both.name);
+        return Err(
+            ConfigError::new(path, "a replaced node has this name").remedy("choose another one")
+        );
+    }
+    for bucket in deployment.buckets.iter().chain(&deployment.automatic.away) {
         for node in &bucket.nodes {
             if let Some(other) = seen.insert(&node.id, &bucket.name) {
                 return Err(ConfigError::new(
@@ -170,8 +178,13 @@ fn addresses(config: &Config) -> Result<(), ConfigError> {
         };
     let mut nodes = HashMap::new();
     for deployment in config.deployments.values() {
-        for bucket in &deployment.buckets {
-            for node in &bucket.nodes {
+        let is_used =
+            deployment.name == config.active || config.target.as_ref() == Some(&deployment.name);
+        // Ids and addresses of joined nodes go to other machines later.
+        let counts =
+            |node: &&NodeConfig| is_used || !deployment.automatic.joined.contains_key(&node.id);
+        for bucket in deployment.buckets.iter().chain(&deployment.automatic.away) {
+            for node in bucket.nodes.iter().filter(counts) {
                 let path =
                     format!("deployments.{}.buckets.{}.{}", deployment.name, bucket.name, node.id);
                 let known = nodes.entry(&node.id).or_insert((node, &deployment.name));

@@ -48,12 +48,27 @@ impl Config {
             replication(deployment, &path, &mut out);
             zones(deployment, &path, &mut out);
         }
+        let active = self.active_deployment();
+        if self.cluster.auto_replace.is_some()
+            && matches!(active.consistency, Consistency::One | Consistency::All)
+        {
+            out.push(
+                "auto_replace: it replaces nodes only with consistency: quorum or available".into(),
+            );
+        }
+        let sleeps = self.cluster.autoscale.as_ref().is_some_and(|rule| rule.sleep_after.is_some());
+        if sleeps && active.automatic.copies.is_none() {
+            out.push("autoscale.sleep_after: only a deployment with `buckets: join` sleeps".into());
+        }
         out
     }
 }
 
 /// The smallest and the largest number of replicas that a partition can have.
 fn replicas(deployment: &Deployment) -> (usize, usize) {
+    if let Some(copies) = deployment.automatic.copies {
+        return (copies, copies);
+    }
     let mut sizes: Vec<usize> = deployment.buckets.iter().map(|b| b.nodes.len()).collect();
     sizes.sort_unstable();
     let k = deployment.buckets_per_key;
@@ -78,6 +93,10 @@ fn replication(deployment: &Deployment, path: &str, out: &mut Vec<String>) {
         Consistency::One if 2 <= most => out.push(format!(
             "{path}.consistency: one: a read may miss the last write, and a write that one node \
              acknowledged may be lost with that node; conditional writes are not safe"
+        )),
+        Consistency::Available if 2 <= most => out.push(format!(
+            "{path}.consistency: available: without a majority, a read may miss the last writes, and \
+             a write may be lost with the one node that acknowledged it"
         )),
         _ => {}
     }

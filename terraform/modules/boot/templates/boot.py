@@ -128,6 +128,13 @@ class Aws:
         with self.send(request, "secretsmanager", hashlib.sha256(body).hexdigest()) as answer:
             return str(json.load(answer)["SecretString"])
 
+    def autoscaling(self, action: str, fields: dict[str, str]) -> None:
+        url = self.endpoint or f"https://autoscaling.{self.region}.amazonaws.com"
+        body = urllib.parse.urlencode({"Action": action, "Version": "2011-01-01", **fields}).encode()
+        headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
+        request = urllib.request.Request(url + "/", data=body, headers=headers)
+        self.send(request, "autoscaling", hashlib.sha256(body).hexdigest()).close()
+
     def download(self, url: str, target: pathlib.Path) -> str:
         """Downloads s3://BUCKET/KEY to a file and returns its SHA-256."""
         bucket, key = url.removeprefix("s3://").split("/", 1)
@@ -242,6 +249,9 @@ def prepare(host: Host, told: dict[str, Any]) -> None:
     install_binary(host, aws, told["binary"])
     instance = metadata.get("instance-id")
     lines = [f"TAKO_INSTANCE={instance}", f"AWS_REGION={told['region']}"]
+    if told.get("leave"):
+        lines.append(f"TAKO_HOST={metadata.get('local-hostname').split()[0]}")
+        lines.append(f"TAKO_ZONE={metadata.get('placement/availability-zone')}")
     lines += [f"{name}={value}" for name, value in sorted(told["environment"].items())]
     host.write("/etc/tako/env", "\n".join(lines) + "\n", 0o644, owned=False)
     if told.get("coordinator"):

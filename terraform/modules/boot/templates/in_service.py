@@ -6,12 +6,10 @@ In: /etc/tako/boot.json. Autoscaling does not count the instance before this cal
 cannot start therefore never replaces one that serves.
 Not here: the files that the process needs to start (boot.py).
 """
-import hashlib
 import json
 import ssl
 import time
 import urllib.error
-import urllib.parse
 import urllib.request
 from typing import Any
 
@@ -30,26 +28,20 @@ def serves(host: Host, port: int) -> bool:
         return bool(answer.status == 200)
 
 
-def end_launch(aws: Aws, region: str, launch: dict[str, Any]) -> bool:
-    """Returns False if autoscaling has no waiting launch for this instance."""
+def end_hook(aws: Aws, hook: dict[str, Any]) -> bool:
+    """Returns False if autoscaling does not hold this instance in the lifecycle hook."""
     told = {
-        "Action": "CompleteLifecycleAction",
-        "Version": "2011-01-01",
-        "AutoScalingGroupName": launch["group"],
-        "LifecycleHookName": launch["hook"],
+        "AutoScalingGroupName": hook["group"],
+        "LifecycleHookName": hook["hook"],
         "InstanceId": aws.metadata.get("instance-id"),
         "LifecycleActionResult": "CONTINUE",
     }
-    body = urllib.parse.urlencode(told).encode()
-    url = aws.endpoint or f"https://autoscaling.{region}.amazonaws.com"
-    headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
-    request = urllib.request.Request(url + "/", data=body, headers=headers)
     try:
-        aws.send(request, "autoscaling", hashlib.sha256(body).hexdigest()).close()
+        aws.autoscaling("CompleteLifecycleAction", told)
     except urllib.error.HTTPError as error:
         if error.code != 400:
             raise
-        log(f"autoscaling has no launch to end: {error.read().decode(errors='replace')[:300]}")
+        log(f"autoscaling has no hook to end: {error.read().decode(errors='replace')[:300]}")
         return False
     return True
 
@@ -63,7 +55,7 @@ def main() -> None:
         tries += 1
         try:
             if serves(host, told["launch"]["port"]):
-                if end_launch(aws, told["region"], told["launch"]):
+                if end_hook(aws, told["launch"]):
                     return
                 unknown += 1
         except (OSError, ValueError) as error:

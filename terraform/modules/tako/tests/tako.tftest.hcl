@@ -74,6 +74,24 @@ run "telemetry_goes_to_the_collector" {
   }
 }
 
+run "with_a_node_group" {
+  variables {
+    node_group = { instance_type = "i4g.large", max = 2, spot = true }
+  }
+  assert {
+    condition     = yamldecode(output.configuration).autoscale.max == "5" && yamldecode(output.configuration).auto_replace == "on"
+    error_message = output.configuration
+  }
+  assert {
+    condition     = contains(output.certificate_names, "*.eu-central-1.compute.internal")
+    error_message = "the certificate lacks the names of joining nodes"
+  }
+  assert {
+    condition     = [for role, policy in output.policies : role if strcontains(policy, "SetDesiredCapacity")] == ["coordinator"]
+    error_message = "only coordinators may set the size"
+  }
+}
+
 run "one_zone_is_warned_of" {
   command = plan
   variables {

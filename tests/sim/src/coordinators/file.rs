@@ -19,7 +19,7 @@ impl Coordinators {
     pub(super) fn allow(&self, wanted: &WantedLayout) {
         // Settings always make a valid file. If one were invalid, it would never be published.
         if let Ok(config) = Config::parse(&wanted.file(&self.0.scenario)) {
-            self.0.epochs.allow(config.sha256());
+            self.0.epochs.allow(crate::operator::hash_by_hand(&config));
         }
     }
 
@@ -85,7 +85,7 @@ impl Coordinators {
     }
 
     /// Writes a file to one disk, unless there was another change since.
-    fn put_file(&self, n: usize, change: u64, bytes: &[u8]) {
+    pub(super) fn put_file(&self, n: usize, change: u64, bytes: &[u8]) {
         if self.0.wanted.lock().change == change {
             let mut places = self.0.places.lock();
             places[n].file = bytes.to_vec();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Coordinators;
 use crate::{
-    operator::{Stand, Wish},
+    operator::{Stand, Wish, active},
     plan::HalfWritten,
     settings::Settings,
 };
@@ -49,11 +49,32 @@ impl Coordinators {
         });
     }
 
+    /// Makes the second coordinator the master, as docs/coordinators.md describes it.
+    pub fn take_over(&self) {
+        let (change, file) = {
+            let mut wanted = self.0.wanted.lock();
+            wanted.master = "c2";
+            self.allow(&wanted);
+            (wanted.change, wanted.file(&self.0.scenario))
+        };
+        let all = self.clone();
+        self.0.around.tasks.spawn(async move {
+            while let Ok(Some(newest)) = all.newest().await
+                && newest.config.master() != Some("c2")
+            {
+                let claim = format!("{file}epoch: {}\n", newest.epoch.number + 1);
+                all.put_file(1, change, claim.as_bytes());
+                tokio::time::sleep(Duration::from_secs(3)).await;
+            }
+            all.put_file(1, change, file.as_bytes());
+        });
+    }
+
     /// Writes another order if the last one can no longer be taken.
     async fn mend(&self) {
         let Ok(Some(newest)) = self.newest().await else { return };
         if !self.0.wanted.lock().stand.may_follow(&newest) {
-            self.write(newest.epoch.number, Stand::alone(&newest.config.active));
+            self.write(newest.epoch.number, Stand::alone(&active(&newest)));
         }
     }
 

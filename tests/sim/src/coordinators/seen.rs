@@ -10,6 +10,7 @@ use tako_types::config::{Config, Published};
 use tokio_util::sync::CancellationToken;
 
 use super::Coordinators;
+use crate::operator::hash_by_hand;
 
 impl Coordinators {
     /// Observes the configuration that a process has in force, as long as the process lives.
@@ -42,7 +43,7 @@ impl Coordinators {
         let newest = self.newest().await?.ok_or("nothing is published")?;
         let wanted = self.0.wanted.lock().file(&self.0.scenario);
         let wanted = Config::parse(&wanted).map_err(|error| error.to_string())?;
-        if newest.config.sha256() != wanted.sha256() {
+        if hash_by_hand(&newest.config) != hash_by_hand(&wanted) {
             return Err(format!("configuration {} is not the last file", newest.epoch));
         }
         if let Some(migration) = &newest.migration {

@@ -3,9 +3,9 @@
 //! A fault is skipped and counted if it would lose more state than the cluster promises to tolerate. Not
 //! here: drawing the faults (`plan.rs`), and the rule for losses of state (`judged.rs`).
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{RunningProcess, World};
 use crate::{
@@ -23,6 +23,10 @@ impl World {
     pub fn inject(&self, fault: &Fault) {
         self.say(|| format!("fault: {fault}"));
         let inner = &self.inner;
+        inner.has_faults.store(true, Ordering::Relaxed);
+        if let Fault::Cut { lasts, .. } | Fault::Links { lasts, .. } = *fault {
+            inner.bad_network.lock().push(Instant::now()..Instant::now() + lasts);
+        }
         match *fault {
             Fault::Crash { node, disk, down, after_changes, damage } => {
                 let loses = damage || matches!(disk, Crash::Empty | Crash::RolledBack);
@@ -79,6 +83,9 @@ impl World {
                 inner.coordinators.order(wish, settings.clone(), half, lasts);
             }
             Fault::Drain { node, down } => self.drain(node, down),
+            Fault::Sleep { node, down } => self.stop_all(node, down),
+            Fault::Demand(nodes) => inner.demand.store(nodes, Ordering::Relaxed),
+            Fault::TakeOver => inner.coordinators.take_over(),
             Fault::Cut { hosts, one_way, stall, lasts } => {
                 let kind = if stall { CutKind::Stall } else { CutKind::Vanish };
                 let names = self.hosts();
@@ -188,23 +195,35 @@ impl World {
         hosts
     }
 
-    fn drain(&self, n: usize, down: Duration) {
-        let (node, client_ports, life) = {
+    pub(super) fn drain(&self, n: usize, down: Duration) {
+        let (node, member, client_ports, life) = {
             let machines = self.inner.machines.lock();
             let machine = &machines[n];
-            let Some(RunningProcess { node: Some(node), client_ports, .. }) = &machine.running
+            let Some(RunningProcess {
+                node: Some(node),
+                member: Some(member),
+                client_ports,
+                stopping,
+                ..
+            }) = &machine.running
             else {
                 return;
             };
-            (node.clone(), client_ports.clone(), machine.life)
+            if stopping.is_cancelled() {
+                return;
+            }
+            stopping.cancel();
+            (node.clone(), member.clone(), client_ports.clone(), machine.life)
         };
         self.inner.counts.add("node drained");
         let world = self.clone();
         self.inner.tasks.spawn(async move {
+            member.leave(DRAIN_MAX).await;
             if let Some(client_ports) = client_ports {
                 client_ports.close().await;
             }
             node.drain(DRAIN_MAX).await;
+            member.vacate(&node).await;
             world.ended(n, life, down);
         });
     }

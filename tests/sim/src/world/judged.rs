@@ -4,12 +4,15 @@
 //! A node that no configuration names is waiting, or has left. The only demand on it is that it
 //! holds no uncovered entries.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tako_flatbuf::NodeState;
 use tako_types::{NodeId, StoredKey, config::Published};
 
 use super::{Machine, World};
+
+/// Longest time until the coordinator notices that a silent node is back.
+const NOTICED_WITHIN: Duration = Duration::from_secs(4);
 
 impl World {
     /// The newest configuration that was seen. Before there is one, the configuration of the first file.
@@ -23,7 +26,8 @@ impl World {
     #[must_use]
     pub fn read_level(&self, key: &StoredKey) -> (u32, u32) {
         if let Some(levels) = self.levels() {
-            let (r, n) = levels.read(None);
+            let may_lower = self.published().config.prefers_availability() && self.has_faults();
+            let (r, n) = levels.read(may_lower.then_some(1));
             return (n, r);
         }
         let published = self.published();
@@ -45,8 +49,17 @@ impl World {
 
     pub(super) fn is_serving(&self) -> Result<(), String> {
         let published = self.published();
-        for machine in self.inner.machines.lock().iter() {
-            if published.node(&NodeId::new(&machine.id)).is_none() {
+        if let Some(node) = published.config.active_deployment().away().next() {
+            return Err(format!("{} is not taken back", node.id));
+        }
+        for (n, machine) in self.inner.machines.lock().iter().enumerate() {
+            if machine.running.as_ref().is_some_and(|it| it.stopping.is_cancelled()) {
+                return Err(format!("{} is stopping", machine.id));
+            }
+            if published.node(&machine.node).is_none_or(|node| node.host != machine.id) {
+                if self.joins(n) {
+                    return Err(format!("{} has not joined", machine.id));
+                }
                 // The node waits, or has left and serves as a proxy does.
                 continue;
             }
@@ -81,12 +94,20 @@ impl World {
         self.inner.coordinators.is_settled(nodes.chain(proxies).collect()).await
     }
 
-    /// True if the node was down when the configuration dropped it. A migration waits half a minute
-    /// for an absent node, then ends without it. Such a node keeps its uncovered entries. The
+    /// True if the node was down or cut off when the configuration dropped it. A migration ends
+    /// without a silent node. Such a node keeps its uncovered entries. The
     /// checkers verify that other replicas hold all acknowledged writes.
     fn was_away_when_dropped(&self, machine: &Machine) -> bool {
-        let (epochs, node) = (self.inner.coordinators.epochs(), NodeId::new(&machine.id));
-        self.published().node(&node).is_none() && epochs.dropped_at(&node) < machine.up_since
+        let Some(dropped) = self.inner.coordinators.epochs().dropped_at(&machine.node) else {
+            return false;
+        };
+        machine.up_since.is_some_and(|up| dropped < up + NOTICED_WITHIN)
+            || self
+                .inner
+                .bad_network
+                .lock()
+                .iter()
+                .any(|bad| (bad.start..bad.end + NOTICED_WITHIN).contains(&dropped))
     }
 
     /// True if the node may hold uncovered entries at the end, because it was down when it was dropped.
@@ -141,7 +162,11 @@ impl World {
     pub(super) fn may_lose_state(&self, n: usize) -> bool {
         self.settle_risks();
         let machines = self.inner.machines.lock();
-        let me = NodeId::new(&machines[n].id);
+        let me = machines[n].node.clone();
+        if self.inner.scenario.elastic.is_some() {
+            // Any two nodes may share a partition a moment later.
+            return machines.iter().all(|it| !it.at_risk || it.id == machines[n].id);
+        }
         let published = self.published();
         let risks = |id: &NodeId| machines.iter().any(|m| m.at_risk && m.id == id.as_str());
         let sets = published.partitions().flat_map(|p| {
@@ -182,7 +207,7 @@ pub(super) fn note_folders(machines: &mut [Machine]) {
     let known: Vec<_> =
         nodes.flat_map(|node| node.serving.replica_client().membership.known()).collect();
     for machine in machines {
-        let folders = known.iter().filter(|(id, _)| id.as_str() == machine.id);
+        let folders = known.iter().filter(|(id, _)| *id == machine.node);
         machine.folder = folders.map(|(_, folder)| *folder).fold(machine.folder, Ord::max);
     }
 }

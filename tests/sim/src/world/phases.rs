@@ -78,7 +78,9 @@ impl World {
             self.start_proxy(n);
         }
         self.say(|| "every fault has ended".to_owned());
-        self.quiet(within).await
+        self.quiet(within).await?;
+        inner.has_faults.store(false, std::sync::atomic::Ordering::Relaxed);
+        Ok(())
     }
 
     /// Waits until all processes serve with the newest configuration, every entry is covered, and
@@ -142,6 +144,10 @@ impl World {
             self.crash(n, Crash::Empty, false);
         }
         coordinators.lose_all();
+        if self.inner.scenario.elastic.is_some() {
+            // Joined nodes have lost their ids, and each needs a configuration of its own to get one.
+            return self.quiet(within).await;
+        }
         self.start_servers(within).await?;
         coordinators.start_all();
         self.quiet(within).await?;

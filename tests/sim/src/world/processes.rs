@@ -6,6 +6,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use tako_coordinator::Member;
 use tako_journal::Blocking;
 use tako_node_core::{
     node::{Node, NodeOptions},
@@ -44,8 +45,13 @@ impl World {
         let life = machine.life;
         let id = machine.id.clone();
         let dead = CancellationToken::new();
-        machine.running =
-            Some(RunningProcess { node: None, client_ports: None, dead: dead.clone() });
+        machine.running = Some(RunningProcess {
+            node: None,
+            member: None,
+            stopping: dead.child_token(),
+            client_ports: None,
+            dead: dead.clone(),
+        });
         machine.disk.remember();
         let options = {
             let (world, name) = (self.clone(), format!("disk work of {id} {life}"));
@@ -60,6 +66,7 @@ impl World {
                     (chance.number(), Mutex::new(chance.part("pace")))
                 };
                 NodeOptions {
+                    claim: None,
                     id: NodeId::new(&id),
                     var: PathBuf::from("/var"),
                     source: world.inner.coordinators.source(),
@@ -92,7 +99,7 @@ impl World {
                 let service = Some(segments.service());
                 let store = Some(store.clone());
                 let options = NodeOptions { store, segments: service, ..options() };
-                match Node::start(options, dead.clone()).await {
+                match world.start_member(n, options, &dead).await {
                     Ok(node) => {
                         world.took_off(n, life, node, segments, &dead).await;
                         return;
@@ -109,7 +116,7 @@ impl World {
         &self,
         n: usize,
         life: u64,
-        node: Arc<Node>,
+        (node, member): (Arc<Node>, Member),
         segments: Arc<Segments>,
         dead: &CancellationToken,
     ) {
@@ -119,29 +126,34 @@ impl World {
         if let Err(error) = &opened {
             self.say(|| format!("{id} has no HTTP: {error}"));
         }
-        let is_current = {
+        let member = Arc::new(member);
+        let stopping = {
             let mut machines = self.inner.machines.lock();
             let machine = &mut machines[n];
             machine.up_since = Some(Instant::now());
             match &mut machine.running {
                 Some(running) if machine.life == life => {
                     running.node = Some(node.clone());
+                    running.member = Some(member.clone());
                     running.client_ports = opened.ok();
                     let dead = running.dead.clone();
                     self.inner.coordinators.watch(&machine.id, &node.config, dead);
-                    true
+                    Some(running.stopping.clone())
                 }
-                _ => false,
+                _ => None,
             }
         };
-        if !is_current {
-            node.stop().await;
-            return;
-        }
-        let (world, dead) = (self.clone(), dead.clone());
+        let Some(stopping) = stopping else { return node.stop().await };
+        let world = self.clone();
         self.inner.tasks.spawn(async move {
             // `tako node` ends in this case, and its supervisor restarts it.
-            if dead.run_until_cancelled(node.replaced()).await.is_some() {
+            let replaced = async {
+                tokio::select! {
+                    () = node.replaced() => {}
+                    () = member.report(&node.serving, Some(world.meter())) => {}
+                }
+            };
+            if stopping.run_until_cancelled(replaced).await.is_some() {
                 world.inner.counts.add("node ended because it has a later data folder");
                 node.stop().await;
                 world.ended(n, life, START_AGAIN_AFTER);

@@ -37,7 +37,9 @@ export function showCluster(cluster) {
   const held = own && new Map(own.held?.map((held) => [held.partition, held]));
   shown = { cluster, looks, held };
   const serving = [...looks.values()].filter((it) => it.serves).length;
-  setText(byId('nodes-count'), `${serving} of ${cluster.nodes.length} serving`);
+  const replaced = cluster.replaced?.length ? `; replaced: ${cluster.replaced.join(', ')}` : '';
+  const count = `${serving} of ${cluster.nodes.length} serving${replaced}`;
+  setText(byId('nodes-count'), cluster.asleep ? 'asleep until a node joins' : count);
   showNodes(cluster, looks);
   showBuckets(cluster);
   showMove(cluster, looks);
@@ -179,7 +181,7 @@ function showMove({ migration, nodes, epoch, process, partitions }, looks) {
   const at = PHASES.findIndex(([name]) => name === migration.phase);
   setNodes(
     byId('move-way'),
-    'From ',
+    migration.automatic ? 'Automatic move from ' : 'From ',
     quoted(migration.from),
     ' to ',
     quoted(migration.to),

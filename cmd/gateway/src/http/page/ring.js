@@ -95,7 +95,8 @@ export class Ring {
     const { ring, buckets, consistency } = this.#layout;
     const ids = ring[p].flatMap((bucket) => buckets[bucket].nodes);
     const serving = ids.filter((id) => this.#nodes.get(id)?.serves).length;
-    const needed = { one: 1, all: ids.length }[consistency] ?? Math.floor(ids.length / 2) + 1;
+    const needed =
+      { one: 1, available: 1, all: ids.length }[consistency] ?? Math.floor(ids.length / 2) + 1;
     const level = serving === ids.length ? 'good' : needed <= serving ? 'warn' : 'bad';
     return { serving, of: ids.length, needed, level };
   }

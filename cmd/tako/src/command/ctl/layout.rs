@@ -83,7 +83,7 @@ pub(super) fn attached(
             Some(id) => NodeId::new(id),
             None => known_id(config, place).unwrap_or_else(|| free_id(&ids)),
         };
-        if deployment.nodes().any(|node| node.id == id) {
+        if deployment.nodes().chain(deployment.away()).any(|node| node.id == id) {
             let text =
                 format!("the node {id} exists already; tako ctl replace changes its address");
             return Err(Failure::invalid(text));
@@ -116,13 +116,20 @@ pub(super) fn attached(
 /// `buckets_per_key`.
 pub(super) fn detached(config: &Config, nodes: &BTreeSet<NodeId>) -> Result<Deployment, Failure> {
     let mut deployment = renamed(config);
-    if let Some(node) = nodes.iter().find(|id| deployment.nodes().all(|known| known.id != **id)) {
+    if let Some(node) = nodes
+        .iter()
+        .find(|id| deployment.nodes().chain(deployment.away()).all(|known| known.id != **id))
+    {
         return Err(unknown(config, node));
     }
     for bucket in &mut deployment.buckets {
         bucket.nodes.retain(|node| !nodes.contains(&node.id));
     }
     deployment.buckets.retain(|bucket| !bucket.nodes.is_empty());
+    deployment
+        .automatic
+        .away
+        .retain(|bucket| bucket.nodes.iter().all(|it| !nodes.contains(&it.id)));
     let (left, needed) = (deployment.buckets.len(), deployment.buckets_per_key);
     if left < needed {
         let names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
@@ -141,7 +148,10 @@ pub(super) fn detached(config: &Config, nodes: &BTreeSet<NodeId>) -> Result<Depl
 /// [`ErrorKind::NotFound`] if no deployment has the node.
 pub(super) fn moved(config: &Config, node: &NodeId, place: &Place) -> Result<Config, Failure> {
     let mut config = config.clone();
-    let all = config.deployments.values_mut().flat_map(|deployment| &mut deployment.buckets);
+    let all = config
+        .deployments
+        .values_mut()
+        .flat_map(|it| it.buckets.iter_mut().chain(&mut it.automatic.away));
     let mut found = false;
     for known in all.flat_map(|bucket| &mut bucket.nodes).filter(|known| known.id == *node) {
         known.host.clone_from(&place.host);
@@ -179,7 +189,12 @@ fn renamed(config: &Config) -> Deployment {
 
 /// Returns the ids of all deployments. Unused ones count too, because one id has one address everywhere.
 fn ids(config: &Config) -> BTreeSet<NodeId> {
-    config.deployments.values().flat_map(Deployment::nodes).map(|node| node.id.clone()).collect()
+    config
+        .deployments
+        .values()
+        .flat_map(|it| it.nodes().chain(it.away()))
+        .map(|node| node.id.clone())
+        .collect()
 }
 
 /// Returns the id that this address had in an unused layout, such as one that was abandoned.

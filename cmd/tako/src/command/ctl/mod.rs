@@ -12,7 +12,6 @@ mod replace;
 mod replay;
 mod restore;
 mod ring;
-mod safe;
 mod safe_to_stop;
 mod scrub;
 mod source;

@@ -55,7 +55,13 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
     let (coordinators, view) = args.common.look().await?;
     let in_force = &view.published;
     let node = NodeId::new(&args.node);
-    if in_force.node(&node).is_none() {
+    if in_force.token_of(&node).is_some() {
+        return Err(conflict(format!(
+            "{node} has joined by itself; start another node with --join, and detach {node}"
+        )));
+    }
+    let is_away = in_force.config.active_deployment().away().any(|it| it.id == node);
+    if in_force.node(&node).is_none() && !is_away {
         return Err(unknown(&in_force.config, &node));
     }
     if in_force.migration.is_some() {
@@ -106,6 +112,11 @@ async fn wait(
     let nodes = coordinators.nodes();
     let mut said = String::new();
     loop {
+        // A replaced node is in no deployment until the coordinator has taken it back.
+        let document = &match document.node(node) {
+            Some(_) => document.clone(),
+            None => coordinators.view().await?.published,
+        };
         let standings = nodes.standings(document).await;
         let now = match standings.get(node) {
             None => format!(

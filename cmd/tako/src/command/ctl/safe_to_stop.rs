@@ -4,12 +4,10 @@ use std::{collections::BTreeSet, process::ExitCode};
 
 use clap::Args;
 use serde_json::json;
+use tako_coordinator::{Verdict, verdict};
 use tako_types::NodeId;
 
-use super::{
-    layout::unknown,
-    safe::{Verdict, verdict},
-};
+use super::layout::unknown;
 use crate::{
     command::{
         coordinators::CommonArgs,
@@ -72,3 +70,6 @@ pub(super) async fn run(args: SafeArgs) -> Result<ExitCode, Failure> {
     }
     Ok(if is_safe { ExitCode::SUCCESS } else { ExitCode::from(NO) })
 }
+
+#[cfg(test)]
+mod tests;

@@ -43,10 +43,13 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
     let (_, view) = args.common.look().await?;
     let document = &view.published;
     let http = Http::new(&args.common.coordinators.ask)?;
-    let nodes: Vec<Value> = join_all(document.nodes().map(|node| ask(&http, node))).await;
+    let nodes: Vec<Value> =
+        join_all(document.nodes().filter(|_| !document.is_asleep()).map(|node| ask(&http, node)))
+            .await;
     let epoch = document.epoch.number;
     let is_well = |node: &Value| node["state"] == "serving" && node["epoch"] == epoch;
-    let all_well = nodes.iter().all(is_well);
+    let all_well =
+        nodes.iter().all(is_well) && document.config.active_deployment().away().next().is_none();
     match args.common.output {
         Output::Json => print_json(&json!({
             "epoch": epoch,
@@ -101,6 +104,15 @@ fn table(document: &Published, coordinator: &Value, nodes: &[Value]) -> String {
     );
     if let Some(phase) = coordinator["migration"]["phase"].as_str() {
         text.push_str(&format!("\nmoving: {phase} (tako migrate status)"));
+    }
+    if document.is_asleep() {
+        return text + "\nasleep: all data is in the object store, until a node joins";
+    }
+    for node in config.active_deployment().away() {
+        text.push_str(&format!("\n{} is replaced until it returns, or is detached", node.id));
+    }
+    if let Some(why) = coordinator["automatic_move_blocked"].as_str() {
+        text.push_str(&format!("\nno automatic move: {why}"));
     }
     // The nodes may disagree. The summary comes from the node that counts the fewest spare nodes.
     let spare = |node: &&Value| node["health"]["spare_nodes"].as_u64();

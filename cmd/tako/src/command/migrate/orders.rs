@@ -67,7 +67,16 @@ pub(crate) fn check_cluster(in_force: &Config, file: &Config) -> Result<(), Fail
 /// # Errors
 /// [`ErrorKind::Conflict`] while another migration runs. [`ErrorKind::Invalid`] for an impossible layout.
 pub(crate) fn begin(in_force: &Published, wanted: &Deployment) -> Result<Begin, Failure> {
+    if in_force.moves_by_itself() {
+        return Err(conflict(
+            "an automatic move is under way; wait for it: tako migrate status --wait".to_owned(),
+        ));
+    }
     let config = &in_force.config;
+    let origin = config.active_deployment().origin();
+    let mut wanted = wanted.clone();
+    wanted.automatic.derived_from.take_if(|_| wanted.name != config.active);
+    let wanted = &wanted;
     let (active, name) = (&config.active, &wanted.name);
     let is_known = config.deployments.get(name).is_some_and(|known| known == wanted);
     if let Some(migration) = &in_force.migration {
@@ -85,7 +94,7 @@ pub(crate) fn begin(in_force: &Published, wanted: &Deployment) -> Result<Begin, 
              --wait"
         )));
     }
-    if name == active {
+    if name == active || name == origin {
         if is_known {
             return Ok(Begin::Done);
         }
@@ -98,8 +107,10 @@ pub(crate) fn begin(in_force: &Published, wanted: &Deployment) -> Result<Begin, 
     let mut config = (**config).clone();
     // Attaching and detaching single nodes leaves deployments with numbered names behind. Unused ones are
     // dropped.
-    let base = base_name(active).to_owned();
-    config.deployments.retain(|name, _| name == active || *name == base || base_name(name) != base);
+    let base = base_name(origin).to_owned();
+    config.deployments.retain(|name, _| {
+        name == active || name == origin || *name == base || base_name(name) != base
+    });
     config.deployments.insert(name.clone(), wanted.clone());
     config.target = Some(name.clone());
     checked(config).map(|config| Begin::Order(Box::new(config)))
@@ -119,6 +130,11 @@ pub(crate) fn steer(
         let text = format!("no migration is running; `{}` is active", in_force.config.active);
         return Err(Failure::new(ErrorKind::NotFound, text));
     };
+    if in_force.moves_by_itself() && goal != Goal::Finish {
+        return Err(conflict(
+            "this move is automatic: the coordinator finishes or aborts it by itself".to_owned(),
+        ));
+    }
     if let Some(unknown) = lost.iter().find(|node| in_force.node(node).is_none()) {
         let text = format!("--accept-loss: there is no node {unknown} in this migration");
         return Err(Failure::new(ErrorKind::NotFound, text));
@@ -144,7 +160,7 @@ pub(crate) fn steer(
 
 /// Returns a name for the layout that follows the active one: `d`, `d-1`, `d-2`.
 pub(crate) fn next_name(config: &Config) -> String {
-    let base = base_name(&config.active);
+    let base = base_name(config.active_deployment().origin());
     let number = |name: &String| match name.strip_prefix(base)? {
         "" => Some(0),
         rest => rest.strip_prefix('-')?.parse::<u64>().ok(),
@@ -166,12 +182,7 @@ pub(crate) fn base_name(name: &str) -> &str {
 /// # Errors
 /// [`ErrorKind::Invalid`] with the first contradiction.
 pub(crate) fn checked(config: Config) -> Result<Config, Failure> {
-    let read = Config::parse(&config.to_yaml());
-    read.map_err(|mut error| {
-        // The position is removed, because it refers to a text that the user has not seen.
-        (error.line, error.column) = (None, None);
-        Failure::invalid(error.to_string())
-    })
+    config.checked().map_err(|error| Failure::invalid(error.to_string()))
 }
 
 pub(crate) fn conflict(text: String) -> Failure {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tako_coordinator::Standings;
+use tako_coordinator::{Standings, listed};
 use tako_ring::{fair_shares, publish, zone_warnings};
 use tako_types::{
     NodeId, PartitionId,
@@ -345,17 +345,6 @@ fn one_of(nodes: &BTreeSet<NodeId>) -> String {
 
 fn named(nodes: &BTreeSet<NodeId>, one: &str, more: &str) -> String {
     format!("{} {}", one_of(nodes), if nodes.len() == 1 { one } else { more })
-}
-
-/// Formats `partition 3`, `partitions 1, 2, 3`, or the first of many with their number.
-pub(crate) fn listed(partitions: &[PartitionId]) -> String {
-    const SHOWN: usize = 8;
-    let shown: Vec<String> = partitions.iter().take(SHOWN).map(ToString::to_string).collect();
-    match partitions.len() {
-        1 => format!("partition {}", shown.join("")),
-        n if n <= SHOWN => format!("partitions {}", shown.join(", ")),
-        n => format!("{n} partitions ({}, …)", shown.join(", ")),
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,11 @@
 //! Tests with three nodes, with and without a migration.
 
-use tako_types::config::Phase;
+use tako_coordinator::Standings;
+use tako_flatbuf::NodeState;
+use tako_types::{
+    ClusterId,
+    config::{Phase, Published},
+};
 
 use super::*;
 use crate::command::scenes::document;

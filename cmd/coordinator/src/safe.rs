@@ -7,22 +7,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tako_coordinator::{FOREIGN, Standings, cluster_of, is_foreign};
 use tako_flatbuf::{NodeState, PartitionStanding};
 use tako_types::{
     ClusterId, NodeId, PartitionId,
     config::{Published, ReplicaSet},
 };
 
-use crate::command::migrate::plan::listed;
+use crate::{FOREIGN, Standings, cluster_of, is_foreign};
 
 /// The answer, with its reasons.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Verdict {
+pub struct Verdict {
     /// The reasons against it; empty if the nodes may be stopped.
-    pub(super) against: Vec<String>,
+    pub against: Vec<String>,
     /// Facts that an operator should know in any case.
-    pub(super) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 /// Returns the reason why a node cannot serve a partition now. `reads` is true if reads go to its replica
@@ -59,11 +58,8 @@ fn row<'a>(
 }
 
 /// Decides if all nodes of `stop` may be stopped together.
-pub(super) fn verdict(
-    document: &Published,
-    standings: &Standings,
-    stop: &BTreeSet<NodeId>,
-) -> Verdict {
+#[must_use]
+pub fn verdict(document: &Published, standings: &Standings, stop: &BTreeSet<NodeId>) -> Verdict {
     let mut verdict = Verdict::default();
     // Partitions with the same reason are reported in one line.
     let mut short: BTreeMap<String, Vec<PartitionId>> = BTreeMap::new();
@@ -149,5 +145,14 @@ fn too_few(
     Some(why)
 }
 
-#[cfg(test)]
-mod tests;
+/// Formats `partition 3`, `partitions 1, 2, 3`, or the first of many with their number.
+#[must_use]
+pub fn listed(partitions: &[PartitionId]) -> String {
+    const SHOWN: usize = 8;
+    let shown: Vec<String> = partitions.iter().take(SHOWN).map(ToString::to_string).collect();
+    match partitions.len() {
+        1 => format!("partition {}", shown.join("")),
+        n if n <= SHOWN => format!("partitions {}", shown.join(", ")),
+        n => format!("{n} partitions ({}, …)", shown.join(", ")),
+    }
+}

@@ -1,0 +1,140 @@
+//! Decides if an automatic move may begin, and if a running one must be given up. Pure.
+//!
+//! Invariants:
+//! - Silent nodes are removed only if `tako ctl safe-to-stop` would let them stop together.
+//! - A move begins only if the nodes that answer are enough to end it.
+//! - No request depends on a new node before it serves, and most other nodes hear it.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use tako_flatbuf::NodeState;
+use tako_types::{
+    NodeId,
+    config::{Config, Migration, Phase, Published, ReplicaSet},
+};
+
+use super::{
+    layout::{self, Changes},
+    roster::Roster,
+};
+use crate::{Standings, safe::verdict};
+
+/// Longest time for new nodes to start.
+const JOIN_MAX: Duration = Duration::from_secs(45);
+/// Time after which a move no longer waits for new nodes that give no sign of life.
+const ABSENT_MAX: Duration = Duration::from_secs(5);
+
+/// The first configuration of a move with all `changes` or, failing that, with fewer.
+///
+/// # Errors
+/// The reason why no move is possible, for operators.
+pub(crate) fn plan(
+    in_force: &Published,
+    standings: &Standings,
+    changes: &Changes,
+) -> Result<Published, String> {
+    let none = BTreeSet::new;
+    let staying = Changes { leaving: none(), ..changes.clone() };
+    let growing = Changes { silent: none(), ..staying.clone() };
+    let mut reason = None;
+    for changes in [changes, &staying, &growing] {
+        let Some(config) = layout::begin(in_force, changes) else { continue };
+        match checked(in_force, standings, &config, &changes.silent) {
+            Ok(begun) => return Ok(begun),
+            Err(why) => reason = reason.or(Some(why)),
+        }
+    }
+    Err(reason.unwrap_or_else(|| {
+        format!(
+            "no other node can take the place of {}",
+            names(changes.silent.union(&changes.leaving))
+        )
+    }))
+}
+
+fn checked(
+    in_force: &Published,
+    standings: &Standings,
+    config: &Config,
+    silent: &BTreeSet<NodeId>,
+) -> Result<Published, String> {
+    let config = config.checked().map_err(|error| error.to_string())?;
+    if let Some(why) = verdict(in_force, standings, silent).against.first() {
+        return Err(format!("it is not safe to replace {}: {why}", names(silent)));
+    }
+    let other = config.target.clone().unwrap_or_default();
+    let migration = Migration { phase: Phase::Join, other: other.clone(), barrier: Vec::new() };
+    let number = in_force.epoch.number.saturating_add(1);
+    let begun =
+        tako_ring::publish_migration(Arc::new(config), number, Some(migration), Some(in_force))
+            .map_err(|error| error.to_string())?;
+    let serves = |id: &&NodeId| {
+        in_force.node(id).is_none()
+            || standings.get(*id).is_some_and(|it| it.state == NodeState::Serving)
+    };
+    for p in begun.partitions() {
+        let old = &in_force.placement(p).read;
+        let Some(new) = begun.set_in(&other, p).filter(|new| !new.is_like(old)) else { continue };
+        let of_old = old.quorum.covering().max(old.quorum.n - old.quorum.r + 1);
+        for (set, needed) in [(old, of_old), (&new, new.quorum.w.max(new.quorum.r))] {
+            if set.nodes.iter().filter(serves).count() < needed {
+                return Err(format!(
+                    "a move of partition {p} needs {needed} serving nodes of {}",
+                    names(&set.nodes)
+                ));
+            }
+        }
+    }
+    Ok(begun)
+}
+
+/// The way in which a running automatic move continues.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Course {
+    /// By the usual rules.
+    Finish,
+    /// Not before these new nodes are ready.
+    Wait(Vec<NodeId>),
+    /// Back to the old layout, because of these nodes.
+    Abort(Vec<NodeId>),
+}
+
+/// Judges the running move, whose phase has `lasted` so long.
+pub(crate) fn course(in_force: &Published, roster: &Roster, lasted: Duration) -> Course {
+    let (Some(migration), Some(target)) =
+        (&in_force.migration, in_force.config.target_deployment())
+    else {
+        return Course::Finish;
+    };
+    let (active, sighting) = (in_force.config.active_deployment(), &roster.sighting);
+    let is_absent = |id: &NodeId| {
+        ABSENT_MAX <= lasted && sighting.is_unreachable(id) && !roster.is_reporting(id)
+    };
+    let lacks =
+        |set: &ReplicaSet| set.nodes.iter().filter(|id| !is_absent(id)).count() < set.quorum.w;
+    let lacking =
+        |name: &str| in_force.partitions().filter_map(|p| in_force.set_in(name, p)).find(lacks);
+    let absent = |set: ReplicaSet| set.nodes.into_iter().filter(is_absent).collect();
+    match (migration.phase, lacking(&active.name), lacking(&target.name)) {
+        (Phase::Join, Some(set), _) | (Phase::Join | Phase::WriteBoth, None, Some(set)) => {
+            Course::Abort(absent(set))
+        }
+        (Phase::Join, None, None) => {
+            let new =
+                target.nodes().map(|node| node.id.clone()).filter(|id| active.node(id).is_none());
+            let unready: Vec<NodeId> = new.filter(|id| !sighting.is_ready(id)).collect();
+            let absent: Vec<NodeId> = unready.iter().filter(|id| is_absent(id)).cloned().collect();
+            match () {
+                () if !absent.is_empty() => Course::Abort(absent),
+                () if JOIN_MAX <= lasted => Course::Abort(unready),
+                () if unready.is_empty() => Course::Finish,
+                () => Course::Wait(unready),
+            }
+        }
+        _ => Course::Finish,
+    }
+}
+
+pub(crate) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    nodes.into_iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+}

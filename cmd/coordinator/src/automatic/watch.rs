@@ -1,0 +1,114 @@
+//! Finds out which nodes are silent. The master asks every node which others it hears.
+//!
+//! Invariant: silence counts only while more than half of the active nodes answer, and none of them hears the
+//! node. So a coordinator that is cut off, or a single broken link, replaces nobody.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use tako_flatbuf::NodeState;
+use tako_types::{NodeId, config::Published};
+use tokio::time::{Instant, sleep_until};
+
+use crate::{Nodes, http::Shared};
+
+const EVERY: Duration = Duration::from_secs(1);
+const EVERY_IN_MOVES: Duration = Duration::from_millis(500);
+/// Silence after which a migration no longer waits for a node that its rules do not need.
+const DOWN_AFTER: Duration = Duration::from_secs(2);
+/// After a longer pause between two rounds, this process may have been suspended. It then knows nothing.
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// The answer of one node.
+#[derive(Debug, Clone)]
+pub(crate) struct Witness {
+    pub(crate) state: NodeState,
+    /// The nodes that it heard lately, with the milliseconds since then.
+    pub(crate) heard: Vec<(NodeId, u32)>,
+}
+
+/// The knowledge after the latest round.
+#[derive(Debug, Default)]
+pub(crate) struct Sighting {
+    at: Option<Instant>,
+    witnesses: BTreeMap<NodeId, Witness>,
+    /// For each node that was asked, the last time at which it may have been alive.
+    alive_at: BTreeMap<NodeId, Instant>,
+}
+
+impl Sighting {
+    /// Records a round in which all nodes of `document` were asked.
+    pub(crate) fn record(&mut self, document: &Published, witnesses: BTreeMap<NodeId, Witness>) {
+        let now = Instant::now();
+        let active = document.config.active_deployment();
+        let answering = active.nodes().filter(|node| witnesses.contains_key(&node.id)).count();
+        if 2 * answering <= active.nodes().count() || !self.is_fresh() {
+            self.alive_at.clear();
+        }
+        self.alive_at.retain(|id, _| document.node(id).is_some() && !witnesses.contains_key(id));
+        for node in document.nodes() {
+            self.alive_at.entry(node.id.clone()).or_insert(now);
+        }
+        for (id, millis) in witnesses.values().flat_map(|witness| &witness.heard) {
+            let heard = now.checked_sub(Duration::from_millis((*millis).into()));
+            if let Some((at, heard)) = self.alive_at.get_mut(id).zip(heard) {
+                *at = heard.max(*at);
+            }
+        }
+        (self.at, self.witnesses) = (Some(now), witnesses);
+    }
+
+    fn is_fresh(&self) -> bool {
+        self.at.is_some_and(|at| at.elapsed() < PAUSE_MAX)
+    }
+
+    /// Nodes that nobody has heard for at least this long.
+    pub(crate) fn silent_for(&self, least: Duration) -> BTreeSet<NodeId> {
+        let Some(now) = self.at.filter(|_| self.is_fresh()) else { return BTreeSet::new() };
+        self.alive_at
+            .iter()
+            .filter(|(_, at)| least <= now - **at)
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
+    /// Nodes that are not worth waiting for.
+    pub(crate) fn down(&self) -> BTreeSet<NodeId> {
+        self.silent_for(DOWN_AFTER)
+    }
+
+    /// True if the node did not answer this coordinator. Others may still hear it.
+    pub(crate) fn is_unreachable(&self, id: &NodeId) -> bool {
+        self.is_fresh() && self.alive_at.contains_key(id) && !self.witnesses.contains_key(id)
+    }
+
+    /// True if the node serves, and at least half of the others hear it.
+    pub(crate) fn is_ready(&self, id: &NodeId) -> bool {
+        let hearing =
+            self.witnesses.values().filter(|it| it.heard.iter().any(|(heard, _)| heard == id));
+        self.witnesses.get(id).is_some_and(|it| it.state == NodeState::Serving)
+            && self.witnesses.len() - 1 <= 2 * hearing.count()
+    }
+}
+
+/// Asks the nodes without end, as long as this coordinator is the master and has a use for the answers.
+pub(crate) async fn run(nodes: Nodes, shared: Shared) {
+    loop {
+        let began = Instant::now();
+        let document = shared.document.borrow().clone();
+        let document = &document.published;
+        let moves = document.migration.is_some();
+        let settings = &document.config.cluster;
+        let is_needed = moves
+            || settings.auto_replace.is_some()
+            || settings.autoscale.is_some()
+            || !document.config.active_deployment().automatic.joined.is_empty();
+        if is_needed && shared.other_master(document).is_none() {
+            let witnesses = nodes.witnesses(document).await;
+            shared.roster().sighting.record(document, witnesses);
+        }
+        sleep_until(began + if moves { EVERY_IN_MOVES } else { EVERY }).await;
+    }
+}

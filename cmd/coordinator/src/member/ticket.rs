@@ -1,0 +1,94 @@
+//! The file in which a joined node keeps its id: `<var>/join/<slot>/ticket.json`.
+//!
+//! Several nodes may share a folder. Each locks the slot of its RPC port or, without one, the first free slot.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use tako_journal::{DirLock, Disk, IdentityError, lock_dir, read_up_to, replace_file};
+use tako_types::NodeId;
+
+use crate::Machine;
+
+const FILE: &str = "ticket.json";
+const FILE_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Saved {
+    pub(super) id: Option<NodeId>,
+    pub(super) machine: Machine,
+}
+
+/// A locked slot; see the module.
+pub struct Ticket {
+    disk: Arc<dyn Disk>,
+    var: PathBuf,
+    slot: PathBuf,
+    _lock: DirLock,
+}
+
+impl Ticket {
+    /// Locks a slot below `var`.
+    ///
+    /// # Errors
+    /// The disk's error, or another process has the slot of this port.
+    pub fn open(disk: Arc<dyn Disk>, var: &Path, rpc_port: Option<u16>) -> io::Result<Self> {
+        let mut number = 0;
+        loop {
+            number += 1;
+            let name = rpc_port.map_or_else(|| format!("{number}"), |port| format!("port-{port}"));
+            let slot = var.join("join").join(name);
+            match lock_dir(disk.as_ref(), &slot) {
+                Ok(_lock) => return Ok(Self { disk, var: var.to_owned(), slot, _lock }),
+                Err(IdentityError::Locked { .. }) if rpc_port.is_none() => {}
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        }
+    }
+
+    /// The machine at its last start.
+    #[must_use]
+    pub fn machine(&self) -> Option<Machine> {
+        self.saved().map(|saved| saved.machine)
+    }
+
+    /// Without a readable file, the machine counts as a new one.
+    pub(super) fn saved(&self) -> Option<Saved> {
+        let bytes = read_up_to(self.disk.as_ref(), &self.slot.join(FILE), FILE_BYTES_MAX).ok()?;
+        serde_json::from_slice(&bytes).ok()
+    }
+
+    pub(super) fn save(&self, saved: &Saved) -> io::Result<()> {
+        if self.saved().as_ref() == Some(saved) {
+            return Ok(());
+        }
+        replace_file(self.disk.as_ref(), &self.slot, FILE, &serde_json::to_vec(saved)?)
+    }
+
+    /// Makes the next start under this id begin with a new data folder. Another machine may have had the id in
+    /// between, and acknowledgements of an older folder than that one's would not count.
+    pub(super) fn retire_folder(&self, id: &NodeId) -> io::Result<()> {
+        let data = self.var.join("data").join(id.as_str());
+        if !self.disk.exists(&data.join("identity")) {
+            return Ok(());
+        }
+        let _lock = lock_dir(self.disk.as_ref(), &data).map_err(io::Error::other)?;
+        // The node moves a journal without an identity aside.
+        self.disk.remove(&data.join("identity"))?;
+        self.disk.sync_dir(&data)
+    }
+
+    /// Deletes the ticket, and then the journal of a node whose records are all in the store.
+    pub(super) fn give_up(&self, id: &NodeId) -> io::Result<()> {
+        self.disk.remove(&self.slot.join(FILE))?;
+        self.disk.sync_dir(&self.slot)?;
+        let data = self.var.join("data").join(id.as_str());
+        self.disk.remove(&data.join("identity"))?;
+        let journal = data.join("journal");
+        self.disk.list(&journal)?.iter().try_for_each(|name| self.disk.remove(&journal.join(name)))
+    }
+}
