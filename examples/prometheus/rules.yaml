@@ -56,6 +56,11 @@ groups:
             expr: tako_coordinator_trouble == 1
             for: 5m
             annotations: {summary: "{{ $labels.instance }} reports a problem ({{ $labels.source }}): see its GET /status"}
+          - alert: TakoNodeReplaced
+            # The cluster is whole again, so no other alarm shows the loss.
+            expr: max(tako_replaced_nodes) > 0
+            for: 15m
+            annotations: {summary: "A node is replaced: start it again, or detach it"}
           - alert: TakoCertificateEnds
             # Replace the certificate files. Processes load new ones without a restart.
             expr: tako_certificate_expires_timestamp_seconds - time() < 14 * 86400

@@ -267,3 +267,14 @@ tests:
           - eval_time: 1m
             alertname: TakoCertificateEnds
             exp_alerts: []
+    - interval: 1m
+      input_series:
+          - {series: 'tako_replaced_nodes{instance="n1"}', values: '1x20'}
+      alert_rule_test:
+          - eval_time: 10m
+            alertname: TakoNodeReplaced
+            exp_alerts: []
+          - eval_time: 16m
+            alertname: TakoNodeReplaced
+            exp_alerts:
+                - exp_annotations: {summary: "A node is replaced: start it again, or detach it"}

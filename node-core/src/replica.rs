@@ -134,9 +134,14 @@ impl Replica {
                 let _admitted = self.admit(partition, epoch)?;
                 self.prepare(partition, &key, ballot).await.map(Response::Prepare)
             }
-            Request::Accept { partition, base, record } => {
+            Request::Accept { partition, base, record, next } => {
                 let _admitted = self.admit(partition, epoch)?;
-                self.accept(partition, base, record).await.map(Response::Accept)
+                match next {
+                    None => self.accept(partition, base, record).await.map(Response::Accept),
+                    Some(next) => {
+                        Box::pin(self.accept_and_promise(partition, base, record, next)).await
+                    }
+                }
             }
             Request::Get { partition, key } => self.get_at(epoch, partition, &key).await,
             Request::Stat { partition, keys, merged } => {

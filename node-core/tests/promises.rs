@@ -51,7 +51,7 @@ async fn promise(node: &Node, name: &str, ballot: Version) -> Option<(String, Ve
 
 async fn accept(node: &Node, base: Version, record: Record) -> PutOutcome {
     let partition = record.key().partition(node.replica.engine().partitions_log2());
-    match node.replica.handle(Request::Accept { partition, base, record }).await {
+    match node.replica.handle(Request::Accept { next: None, partition, base, record }).await {
         Ok(Response::Accept(outcome)) => outcome,
         other => panic!("to Accept: {other:?}"),
     }
@@ -255,7 +255,7 @@ async fn a_far_ballot_and_one_not_above_its_base_are_the_callers_fault() {
     let request = Request::Prepare { partition, key: key("k"), ballot: far };
     node.replica.handle(request).await.expect_err("an hour ahead");
     let base = next(node);
-    let request = Request::Accept { partition, base, record: record("k", base, "v") };
+    let request = Request::Accept { next: None, partition, base, record: record("k", base, "v") };
     node.replica.handle(request).await.expect_err("not above");
 }
 
@@ -438,4 +438,29 @@ async fn promises_and_accepts_see_what_is_under_way_into_the_journal() {
     drop(closed);
     assert!(waits && is_vote(&accepting.await.expect("no panic")));
     assert_eq!(repairing.await, PutOutcome::Superseded { version: second });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_accept_that_carries_the_next_ballot_binds_like_a_prepare() {
+    let cluster = one_node().await;
+    let node = cluster.node("n1");
+    let chain = async |name: &str, base, ballot, next| {
+        let (partition, record) = (place(node, name), record(name, ballot, "chained"));
+        let answer = node
+            .replica
+            .handle(Request::Accept { partition, base, record, next: Some(next) })
+            .await;
+        matches!(answer, Ok(Response::AcceptAndPromise(_)))
+    };
+    let held = put(cluster.serving("n1"), "k", "old").await.expect("written").version;
+    let [first, between, second, third, rival, fourth] = [(); 6].map(|()| next(node));
+    assert!(!chain("purged", held, first, second).await, "no promise, and no record");
+    assert!(chain("k", held, first, second).await, "the missed promise is given on the way");
+    assert_eq!(
+        offer(node, record("k", between, "plain"), false).await,
+        PutOutcome::Promised { version: second }
+    );
+    assert!(chain("k", first, second, third).await);
+    promise(node, "k", rival).await;
+    assert!(!chain("k", second, third, fourth).await, "a higher ballot came between");
 }

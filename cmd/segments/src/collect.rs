@@ -111,3 +111,6 @@ impl Segments {
         Ok(is_named)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tako_flatbuf::{ChangeOutcome, SegmentHead};
-use tako_node_core::replication::QuorumClient;
+use tako_node_core::replication::{FirstRound, QuorumClient, Rounds};
 use tako_sqlite::{Script, ScriptError};
 use tako_types::{Version, limits::SEGMENT_WRITERS_MAX};
 use tokio::{
@@ -49,6 +49,17 @@ pub(crate) const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 /// Bytes of SQL from which on the other scripts wait for the next commit.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// If commits follow each other within this time, each prepares the next one. Replicas keep an unused promise
+/// for minutes, so rare commits do not.
+const IN_A_ROW: Duration = Duration::from_millis(200);
+
+/// The last commit of this writer.
+pub(crate) struct LastCommit {
+    at: Instant,
+    /// The first round of the next commit.
+    prepared: Option<FirstRound>,
+}
+
 /// A script that waits for its commit.
 pub(crate) struct Job {
     script: Script,
@@ -63,13 +74,14 @@ pub(crate) struct Base {
     pub(crate) version: Option<Version>,
     pub(crate) head: SegmentHead,
     pub(crate) committed: Committed,
+    pub(crate) last: Option<LastCommit>,
 }
 
 impl Base {
     /// The version that a majority holds.
     pub(crate) async fn load(client: &QuorumClient, id: &SegmentId) -> Result<Self, SegmentError> {
         let (version, head) = load(client, id).await?;
-        Ok(Self { version, head, committed: Committed::default() })
+        Ok(Self { version, head, committed: Committed::default(), last: None })
     }
 }
 
@@ -203,7 +215,7 @@ impl Segments {
         let Some(pool) = &self.pool else {
             return Err(SegmentError::Unavailable("this process runs no SQL".into()));
         };
-        let Base { version, mut head, mut committed } = match base.take() {
+        let Base { version, mut head, mut committed, last } = match base.take() {
             Some(base) => base,
             None => Base::load(client, id).await?,
         };
@@ -229,8 +241,15 @@ impl Segments {
             lease.open_to_write(id, version, image).await?;
         }
         // The first round of the write runs while SQLite does, and a full head is emptied.
+        let last = last.filter(|last| !is_long && last.at.elapsed() < IN_A_ROW);
+        let continues = last.is_some();
+        let prepared = last.and_then(|last| last.prepared).filter(|it| Some(it.base()) == version);
         let prepare = async {
-            if is_long { None } else { client.prepare_change(&key, deadline(client)).await }
+            if is_long || prepared.is_some() {
+                prepared
+            } else {
+                client.prepare_change(&key, deadline(client)).await
+            }
         };
         // A script can make a segment that has no page yet.
         let makes_it = version.is_none() && jobs.first().is_some_and(|job| job.script.is_first);
@@ -254,7 +273,7 @@ impl Segments {
             if now != version {
                 return Ok(Outcome::Again);
             }
-            *base = Some(Base { version, head, committed });
+            *base = Some(Base { version, head, committed, last: None });
             return Ok(Outcome::Done(version));
         }
         changes.retain(|number, _| *number <= count);
@@ -278,7 +297,8 @@ impl Segments {
         sign(&mut head, self.me, commit);
         let value = Some(head.encode());
         let change = parts::change(&key, unchanged(version), value, 0);
-        let written = client.change_after(prepared, &change, deadline(client)).await;
+        let mut rounds = Rounds { first: prepared, continues };
+        let written = client.change_after(&mut rounds, &change, deadline(client)).await;
         let written = match written.map_err(SegmentError::from) {
             Ok(ChangeOutcome::Done { version, .. }) => Ok(Some(version)),
             Ok(ChangeOutcome::Fails { .. }) => Ok(None),
@@ -300,7 +320,8 @@ impl Segments {
         match written? {
             None => Ok(Outcome::Again),
             Some(version) => {
-                *base = Some(Base { version: Some(version), head, committed });
+                let last = Some(LastCommit { at: Instant::now(), prepared: rounds.first });
+                *base = Some(Base { version: Some(version), head, committed, last });
                 Ok(Outcome::Done(Some(version)))
             }
         }

@@ -189,7 +189,7 @@ impl Segments {
             }
         };
         for _ in 0..TRIES {
-            let Base { version, mut head, committed } = match base.take() {
+            let Base { version, mut head, committed, .. } = match base.take() {
                 Some(base) => base,
                 None => match Base::load(client, id).await {
                     Ok(base) => base,
@@ -205,19 +205,20 @@ impl Segments {
             }
             if head.parts.iter().any(|part| part.id == made.id) {
                 // An earlier try did it, though its outcome was unknown.
-                *base = Some(Base { version, head, committed });
+                *base = Some(Base { version, head, committed, last: None });
                 return;
             }
             if !merge.apply(&mut head, made, client.clock().now_micros()) {
                 // Another node merged these runs, or the whole segment was replaced.
-                *base = Some(Base { version, head, committed });
+                *base = Some(Base { version, head, committed, last: None });
                 let _ = parts::delete(client, id, made.id, made.is_index).await;
                 return;
             }
             if let Err(error) = runs::shorten_dropped(client, id, &mut head, &self.sizes).await {
                 tracing::debug!(segment = id.as_str(), "the list of dropped parts stays: {error}");
             }
-            self.write_tidied(client, id, Base { version, head, committed }, base).await;
+            self.write_tidied(client, id, Base { version, head, committed, last: None }, base)
+                .await;
             if base.is_some() {
                 if merge.drops_index()
                     && let Some(pool) = &self.pool
@@ -234,7 +235,7 @@ impl Segments {
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        Base { version: old, head, committed }: Base,
+        Base { version: old, head, committed, .. }: Base,
         base: &mut Option<Base>,
     ) {
         let value = Some(head.encode());
@@ -246,6 +247,6 @@ impl Segments {
         if let Some(pool) = &self.pool {
             pool.lease_to_write(id).await.follow(id, old, new).await;
         }
-        *base = new.map(|version| Base { version: Some(version), head, committed });
+        *base = new.map(|version| Base { version: Some(version), head, committed, last: None });
     }
 }

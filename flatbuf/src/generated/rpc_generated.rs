@@ -4245,6 +4245,7 @@ impl<'a> ::flatbuffers::Follow<'a> for AcceptRequest<'a> {
 impl<'a> AcceptRequest<'a> {
   pub const VT_PARTITION: ::flatbuffers::VOffsetT = 4;
   pub const VT_BASE: ::flatbuffers::VOffsetT = 6;
+  pub const VT_NEXT: ::flatbuffers::VOffsetT = 8;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -4256,6 +4257,7 @@ impl<'a> AcceptRequest<'a> {
     args: &'args AcceptRequestArgs<'args>
   ) -> ::flatbuffers::WIPOffset<AcceptRequest<'bldr>> {
     let mut builder = AcceptRequestBuilder::new(_fbb);
+    if let Some(x) = args.next { builder.add_next(x); }
     if let Some(x) = args.base { builder.add_base(x); }
     builder.add_partition(args.partition);
     builder.finish()
@@ -4276,6 +4278,13 @@ impl<'a> AcceptRequest<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<VersionPair>(AcceptRequest::VT_BASE, None)}
   }
+  #[inline]
+  pub fn next(&self) -> Option<&'a VersionPair> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<VersionPair>(AcceptRequest::VT_NEXT, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for AcceptRequest<'_> {
@@ -4286,6 +4295,7 @@ impl ::flatbuffers::Verifiable for AcceptRequest<'_> {
     v.visit_table(pos)?
      .visit_field::<u16>("partition", Self::VT_PARTITION, false)?
      .visit_field::<VersionPair>("base", Self::VT_BASE, false)?
+     .visit_field::<VersionPair>("next", Self::VT_NEXT, false)?
      .finish();
     Ok(())
   }
@@ -4293,6 +4303,7 @@ impl ::flatbuffers::Verifiable for AcceptRequest<'_> {
 pub struct AcceptRequestArgs<'a> {
     pub partition: u16,
     pub base: Option<&'a VersionPair>,
+    pub next: Option<&'a VersionPair>,
 }
 impl<'a> Default for AcceptRequestArgs<'a> {
   #[inline]
@@ -4300,6 +4311,7 @@ impl<'a> Default for AcceptRequestArgs<'a> {
     AcceptRequestArgs {
       partition: 0,
       base: None,
+      next: None,
     }
   }
 }
@@ -4316,6 +4328,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> AcceptRequestBuilder<'a, 'b, 
   #[inline]
   pub fn add_base(&mut self, base: &VersionPair) {
     self.fbb_.push_slot_always::<&VersionPair>(AcceptRequest::VT_BASE, base);
+  }
+  #[inline]
+  pub fn add_next(&mut self, next: &VersionPair) {
+    self.fbb_.push_slot_always::<&VersionPair>(AcceptRequest::VT_NEXT, next);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> AcceptRequestBuilder<'a, 'b, A> {
@@ -4337,6 +4353,7 @@ impl ::core::fmt::Debug for AcceptRequest<'_> {
     let mut ds = f.debug_struct("AcceptRequest");
       ds.field("partition", &self.partition());
       ds.field("base", &self.base());
+      ds.field("next", &self.next());
       ds.finish()
   }
 }
@@ -4362,6 +4379,7 @@ impl<'a> AcceptAnswer<'a> {
   pub const VT_KNOWN: ::flatbuffers::VOffsetT = 10;
   pub const VT_SUPERSEDED: ::flatbuffers::VOffsetT = 12;
   pub const VT_PROMISED: ::flatbuffers::VOffsetT = 14;
+  pub const VT_PROMISED_NEXT: ::flatbuffers::VOffsetT = 16;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -4376,6 +4394,7 @@ impl<'a> AcceptAnswer<'a> {
     builder.add_incarnation(args.incarnation);
     if let Some(x) = args.superseded { builder.add_superseded(x); }
     if let Some(x) = args.known { builder.add_known(x); }
+    builder.add_promised_next(args.promised_next);
     builder.add_promised(args.promised);
     builder.add_voting(args.voting);
     builder.add_accepted(args.accepted);
@@ -4425,6 +4444,13 @@ impl<'a> AcceptAnswer<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(AcceptAnswer::VT_PROMISED, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn promised_next(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(AcceptAnswer::VT_PROMISED_NEXT, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for AcceptAnswer<'_> {
@@ -4439,6 +4465,7 @@ impl ::flatbuffers::Verifiable for AcceptAnswer<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<NodeList>>("known", Self::VT_KNOWN, false)?
      .visit_field::<VersionPair>("superseded", Self::VT_SUPERSEDED, false)?
      .visit_field::<bool>("promised", Self::VT_PROMISED, false)?
+     .visit_field::<bool>("promised_next", Self::VT_PROMISED_NEXT, false)?
      .finish();
     Ok(())
   }
@@ -4450,6 +4477,7 @@ pub struct AcceptAnswerArgs<'a> {
     pub known: Option<::flatbuffers::WIPOffset<NodeList<'a>>>,
     pub superseded: Option<&'a VersionPair>,
     pub promised: bool,
+    pub promised_next: bool,
 }
 impl<'a> Default for AcceptAnswerArgs<'a> {
   #[inline]
@@ -4461,6 +4489,7 @@ impl<'a> Default for AcceptAnswerArgs<'a> {
       known: None,
       superseded: None,
       promised: false,
+      promised_next: false,
     }
   }
 }
@@ -4495,6 +4524,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> AcceptAnswerBuilder<'a, 'b, A
     self.fbb_.push_slot::<bool>(AcceptAnswer::VT_PROMISED, promised, false);
   }
   #[inline]
+  pub fn add_promised_next(&mut self, promised_next: bool) {
+    self.fbb_.push_slot::<bool>(AcceptAnswer::VT_PROMISED_NEXT, promised_next, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> AcceptAnswerBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     AcceptAnswerBuilder {
@@ -4518,6 +4551,7 @@ impl ::core::fmt::Debug for AcceptAnswer<'_> {
       ds.field("known", &self.known());
       ds.field("superseded", &self.superseded());
       ds.field("promised", &self.promised());
+      ds.field("promised_next", &self.promised_next());
       ds.finish()
   }
 }

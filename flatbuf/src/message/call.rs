@@ -183,9 +183,10 @@ fn write_request(builder: &mut FlatBufferBuilder<'_>, request: &Request) -> Body
             let body = conditional::write_prepare_request(builder, *partition, key, *ballot);
             (Body::PrepareRequest, body)
         }
-        Request::Accept { partition, base, record: _ } => {
-            (Body::AcceptRequest, conditional::write_accept_request(builder, *partition, *base))
-        }
+        Request::Accept { partition, base, record: _, next } => (
+            Body::AcceptRequest,
+            conditional::write_accept_request(builder, *partition, *base, *next),
+        ),
         Request::Change { partition, condition, edit, record: _ } => {
             let body = conditional::write_change_request(builder, *partition, condition, *edit);
             (Body::ChangeRequest, body)
@@ -296,7 +297,10 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
             (Body::PrepareAnswer, conditional::write_prepare_answer(builder, outcome))
         }
         Response::Accept(outcome) => {
-            (Body::AcceptAnswer, conditional::write_accept_answer(builder, outcome))
+            (Body::AcceptAnswer, conditional::write_accept_answer(builder, outcome, false))
+        }
+        Response::AcceptAndPromise(outcome) => {
+            (Body::AcceptAnswer, conditional::write_accept_answer(builder, outcome, true))
         }
         Response::Change(outcome) => {
             (Body::ChangeAnswer, conditional::write_change_answer(builder, outcome))

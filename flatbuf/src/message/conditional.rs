@@ -98,16 +98,22 @@ pub(super) fn write_accept_request(
     builder: &mut Builder<'_>,
     partition: PartitionId,
     base: Version,
+    next: Option<Version>,
 ) -> WIPOffset<UnionWIPOffset> {
     let seen = write_version(base);
     let base = (base != Version::ZERO).then_some(&seen);
-    AcceptRequest::create(builder, &AcceptRequestArgs { partition: partition.0, base })
-        .as_union_value()
+    let next = next.map(write_version);
+    AcceptRequest::create(
+        builder,
+        &AcceptRequestArgs { partition: partition.0, base, next: next.as_ref() },
+    )
+    .as_union_value()
 }
 
 pub(super) fn read_accept_request(table: AcceptRequest<'_>, record: Record) -> Request {
     let base = read_version(table.base());
-    Request::Accept { partition: PartitionId(table.partition()), base, record }
+    let next = table.next().map(|next| read_version(Some(next)));
+    Request::Accept { partition: PartitionId(table.partition()), base, record, next }
 }
 
 const ABSENT: u8 = 0;
@@ -249,10 +255,12 @@ pub(super) fn read_change_answer(
 pub(super) fn write_accept_answer(
     builder: &mut Builder<'_>,
     outcome: &PutOutcome,
+    promised_next: bool,
 ) -> WIPOffset<UnionWIPOffset> {
     let args = match outcome {
         PutOutcome::Accepted { incarnation, voting, known } => AcceptAnswerArgs {
             accepted: true,
+            promised_next,
             incarnation: incarnation.0,
             voting: *voting,
             known: (!known.is_empty()).then(|| write_nodes(builder, known)),
@@ -273,7 +281,12 @@ pub(super) fn write_accept_answer(
 
 pub(super) fn read_accept_answer(table: AcceptAnswer<'_>) -> Result<Response, WireError> {
     let version = read_version(table.superseded());
-    Ok(Response::Accept(match (table.accepted(), table.promised()) {
+    let response = if table.accepted() && table.promised_next() {
+        Response::AcceptAndPromise
+    } else {
+        Response::Accept
+    };
+    Ok(response(match (table.accepted(), table.promised()) {
         (true, _) => PutOutcome::Accepted {
             incarnation: Incarnation(table.incarnation()),
             voting: table.voting(),

@@ -132,6 +132,7 @@ fn requests() -> Vec<(&'static str, Request)> {
         (
             "accept",
             Request::Accept {
+                next: None,
                 partition,
                 base: Version { micros: 5, origin: 6 },
                 record: record("k", b"value"),
@@ -139,7 +140,21 @@ fn requests() -> Vec<(&'static str, Request)> {
         ),
         (
             "accept-first",
-            Request::Accept { partition, base: Version::ZERO, record: record("k", b"value") },
+            Request::Accept {
+                next: None,
+                partition,
+                base: Version::ZERO,
+                record: record("k", b"value"),
+            },
+        ),
+        (
+            "accept-next",
+            Request::Accept {
+                next: Some(Version { micros: 7, origin: 8 }),
+                partition,
+                base: Version::ZERO,
+                record: record("k", b"value"),
+            },
         ),
         ("change-absent", change(Condition::Absent)),
         ("change-present", change(Condition::Present)),
@@ -338,6 +353,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
         ("prepare-none", Ok(Response::Prepare(promised(None)))),
         ("prepare-refused", Ok(Response::Prepare(PrepareOutcome::Refused { version }))),
         ("accept-accepted", Ok(Response::Accept(accepted.clone()))),
+        ("accept-promised-next", Ok(Response::AcceptAndPromise(accepted.clone()))),
         ("accept-superseded", Ok(Response::Accept(PutOutcome::Superseded { version }))),
         ("accept-promised", Ok(Response::Accept(PutOutcome::Promised { version }))),
         ("change-done", Ok(Response::Change(ChangeOutcome::Done { version, record: None }))),

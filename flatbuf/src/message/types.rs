@@ -71,6 +71,9 @@ pub enum Request {
         base: Version,
         /// The record; its version is the ballot.
         record: Record,
+        /// A ballot to promise afterwards, which saves the next write its first round. The first release
+        /// ignores it.
+        next: Option<Version>,
     },
     /// A conditional write: changes a key if a condition holds for its present value.
     Change {
@@ -189,6 +192,8 @@ pub enum Response {
     Prepare(PrepareOutcome),
     /// Answers [`Request::Accept`].
     Accept(PutOutcome),
+    /// Answers [`Request::Accept`] if the replica holds this very record, and has promised `next`.
+    AcceptAndPromise(PutOutcome),
     /// Answers [`Request::Change`]. After an error other than `Unavailable` and `Deadline` nothing
     /// was written. The same holds for an error with [`RpcError::NOTHING_DONE`].
     ///

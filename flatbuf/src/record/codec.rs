@@ -280,6 +280,35 @@ impl Record {
         Ok(Self { head, marks, key, content_type, value, crc, bytes })
     }
 
+    /// Reads the bytes of a [`Record`] again, several times faster than [`Self::decode_trusted`]. For any other
+    /// bytes, the result is `None` or meaningless.
+    #[must_use]
+    pub fn reread(bytes: Bytes) -> Option<Self> {
+        let table = super::stamp::Unverified::new(&bytes)?;
+        let long = |field| u64::from_le_bytes(table.number(field));
+        let short = |field| u32::from_le_bytes(table.number(field));
+        let byte = |field| u8::from_le_bytes(table.number(field));
+        let record = Self {
+            head: RecordHead {
+                version: table.version(),
+                kind: Kind::from_wire(byte(RecordTable::VT_KIND))?,
+                expires_at_micros: long(RecordTable::VT_EXPIRES_AT_MICROS),
+                flags: short(RecordTable::VT_FLAGS),
+            },
+            marks: Marks::from_wire(byte(RecordTable::VT_MARKS), long(RecordTable::VT_TOKEN)),
+            key: table.range(RecordTable::VT_KEY)?,
+            content_type: table.range(RecordTable::VT_CONTENT_TYPE),
+            value: table.range(RecordTable::VT_VALUE)?,
+            crc: short(RecordTable::VT_CRC),
+            bytes,
+        };
+        debug_assert!(
+            Self::decode_trusted(record.bytes.clone())
+                .is_ok_and(|it| it.has_fields_of(&record) && it.crc == record.crc)
+        );
+        Some(record)
+    }
+
     /// The encoded record.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
@@ -389,9 +418,7 @@ impl Record {
     /// Copies the record into memory of its own. Use it to keep one record of a large frame.
     #[must_use]
     pub fn detached(&self) -> Self {
-        let bytes = Bytes::copy_from_slice(&self.bytes);
-        // The bytes were verified already, so the copy decodes as well.
-        Self::decode_trusted(bytes).unwrap_or_else(|_| self.clone())
+        Self { bytes: Bytes::copy_from_slice(&self.bytes), ..self.clone() }
     }
 
     /// Returns the origin for a version whose time the client supplied.

@@ -1,6 +1,8 @@
-//! Reads the version and checksum of an encoded record without verifying the rest.
+//! Reads fields of an encoded record without verifying it.
 //!
 //! Invariant: for every valid record, the result equals that of decoding it.
+
+use std::ops::Range;
 
 use tako_types::Version;
 
@@ -9,21 +11,52 @@ use crate::generated::record::RecordTable;
 /// Returns the version and checksum, or `None` if the bytes are not a record.
 #[must_use]
 pub fn stamp(record: &[u8]) -> Option<(Version, u32)> {
-    let table = u32::from_le_bytes(part(record, 0)?) as usize;
-    // A table begins with the distance back to its vtable, which lists the positions of its fields.
-    let places = i32::from_le_bytes(part(record, table)?);
-    let places = table.checked_add_signed(isize::try_from(places).ok()?.checked_neg()?)?;
-    let places_bytes = u16::from_le_bytes(part(record, places)?);
-    // Fields with the value 0 are not stored.
-    let place = |field: u16| {
-        let place = u16::from_le_bytes(part(record, places + usize::from(field))?);
-        (field < places_bytes && place != 0).then(|| table + usize::from(place))
-    };
-    let number = |field| place(field).and_then(|at| part(record, at)).map_or(0, u64::from_le_bytes);
-    let micros = number(RecordTable::VT_MICROS);
-    let origin = number(RecordTable::VT_ORIGIN);
-    let crc = place(RecordTable::VT_CRC).and_then(|at| part(record, at));
-    Some((Version { micros, origin }, crc.map_or(0, u32::from_le_bytes)))
+    let table = Unverified::new(record)?;
+    Some((table.version(), u32::from_le_bytes(table.number(RecordTable::VT_CRC))))
+}
+
+/// The table of a record. Reads stay within its bytes, but nothing else is checked.
+pub(super) struct Unverified<'a> {
+    record: &'a [u8],
+    table: usize,
+    /// The vtable, which lists the positions of the fields.
+    places: &'a [u8],
+}
+
+impl<'a> Unverified<'a> {
+    pub(super) fn new(record: &'a [u8]) -> Option<Self> {
+        let table = u32::from_le_bytes(part(record, 0)?) as usize;
+        // A table begins with the distance back to its vtable.
+        let distance = i32::from_le_bytes(part(record, table)?);
+        let start = table.checked_add_signed(isize::try_from(distance).ok()?.checked_neg()?)?;
+        let length = usize::from(u16::from_le_bytes(part(record, start)?));
+        Some(Self { record, table, places: record.get(start..start + length)? })
+    }
+
+    fn place(&self, field: u16) -> Option<usize> {
+        let place = u16::from_le_bytes(part(self.places, field.into())?);
+        (place != 0).then(|| self.table + usize::from(place))
+    }
+
+    /// The bytes of a number. Fields with the value 0 are not stored.
+    pub(super) fn number<const BYTES: usize>(&self, field: u16) -> [u8; BYTES] {
+        self.place(field).and_then(|at| part(self.record, at)).unwrap_or([0; BYTES])
+    }
+
+    /// The position of a vector's or string's content.
+    pub(super) fn range(&self, field: u16) -> Option<Range<u32>> {
+        let number = |at: u32| part(self.record, at as usize).map(u32::from_le_bytes);
+        let place = u32::try_from(self.place(field)?).ok()?;
+        let at = place.checked_add(number(place)?)?;
+        let start = at.checked_add(4)?;
+        let end = start.checked_add(number(at)?)?;
+        (end as usize <= self.record.len()).then_some(start..end)
+    }
+
+    pub(super) fn version(&self) -> Version {
+        let number = |field| u64::from_le_bytes(self.number(field));
+        Version { micros: number(RecordTable::VT_MICROS), origin: number(RecordTable::VT_ORIGIN) }
+    }
 }
 
 fn part<const BYTES: usize>(record: &[u8], at: usize) -> Option<[u8; BYTES]> {

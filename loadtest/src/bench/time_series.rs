@@ -120,14 +120,14 @@ impl fmt::Display for TimeSeries {
         if 1 < self.phases.len() {
             writeln!(
                 f,
-                "\n{:<20}{:<8}{:>10}{:>10}{:>10}{:>10}{:>10}{:>9}{:>7}",
+                "\n{:<19} {:<8}{:>10}{:>10}{:>10}{:>10}{:>10}{:>9}{:>7}",
                 "phase", "", "rate/s", "p50 ms", "p99", "p99.9", "max", "errors", "wrong"
             )?;
         }
         for phase in self.phases.iter().filter(|_| 1 < self.phases.len()) {
             for (name, side) in [("reads", &phase.reads), ("writes", &phase.writes)] {
                 let Some(latency) = side.latency else { continue };
-                write!(f, "{:<20}{name:<8}{:>10.0}", phase.name, side.rate_per_second)?;
+                write!(f, "{:<19} {name:<8}{:>10.0}", phase.name, side.rate_per_second)?;
                 for us in [latency.p50_us, latency.p99_us, latency.p999_us, latency.max_us] {
                     write!(f, "{:>10.3}", us / 1e3)?;
                 }

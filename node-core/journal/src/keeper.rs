@@ -388,6 +388,10 @@ impl Keeper {
             write_all_at(handle.as_ref(), &ZEROS[..part], offset)
                 .map_err(|(_, e)| KeepError::of("write zeros", &e))?;
             offset += part as u64;
+            // One sync of the whole file would keep the disk from commits for tens of milliseconds.
+            if self.sync && offset < bytes {
+                handle.sync_data().map_err(|e| KeepError::of("sync a new file", &e))?;
+            }
         }
         if self.sync {
             handle.sync_data().map_err(|e| KeepError::of("sync a new file", &e))?;

@@ -150,7 +150,7 @@ impl HeldRecord {
             Body::Shared { record, .. } => Bytes::clone(record),
             Body::Away(_) => return None,
         };
-        Record::decode_trusted(bytes).ok()
+        Record::reread(bytes)
     }
 
     pub(crate) fn found(&self) -> FoundRecord {
@@ -164,7 +164,7 @@ impl HeldRecord {
             Body::Shared { record, .. } => *record,
             Body::Away(_) => return None,
         };
-        Record::decode_trusted(bytes).ok()
+        Record::reread(bytes)
     }
 
     /// Memory that the record uses now, in bytes.

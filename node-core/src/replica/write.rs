@@ -12,7 +12,7 @@
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use parking_lot::Mutex;
-use tako_flatbuf::{PrepareOutcome, PutOutcome, Record, RpcError};
+use tako_flatbuf::{PrepareOutcome, PutOutcome, Record, Response, RpcError};
 use tako_types::{ErrorKind, Incarnation, NodeId, PartitionId, StoredKey, Version};
 use tokio::sync::Notify;
 
@@ -166,6 +166,47 @@ impl Replica {
             known.clear();
         }
         known
+    }
+
+    /// The second round of one conditional write, and the first round of the next one.
+    pub(super) async fn accept_and_promise(
+        &self,
+        p: PartitionId,
+        base: Version,
+        record: Record,
+        next: Version,
+    ) -> Result<Response, RpcError> {
+        let (key, ballot) = (record.key(), record.version());
+        let mut outcome = self.accept(p, base, record.clone()).await?;
+        // The promise of this ballot came with the last record, which this replica missed or is still writing.
+        // Without any record of the key, a newer one may have been purged.
+        if matches!(outcome, PutOutcome::Promised { .. })
+            && matches!(
+                self.prepare(p, &key, ballot).await,
+                Ok(PrepareOutcome::Promised { record: Some(_), .. })
+            )
+        {
+            outcome = self.accept(p, base, record).await?;
+        }
+        if let PutOutcome::Accepted { incarnation: folder, voting: true, .. } = outcome
+            && let Ok(PrepareOutcome::Promised {
+                incarnation,
+                known,
+                record: Some(held),
+                voting: true,
+                step,
+                ..
+            }) = self.prepare(p, &key, next).await
+            && (incarnation, held.version()) == (folder, ballot)
+            && self.config.current().placement(p).barrier <= step
+        {
+            return Ok(Response::AcceptAndPromise(PutOutcome::Accepted {
+                incarnation,
+                voting: true,
+                known,
+            }));
+        }
+        Ok(Response::Accept(outcome))
     }
 
     /// First round of a conditional write: promises a ballot.

@@ -114,6 +114,23 @@ pub struct FirstRound {
     held: MajorityRecord,
 }
 
+/// Carries first rounds from one conditional write of a key to the next.
+#[derive(Default)]
+pub struct Rounds {
+    /// The first round of the next write, if it has run.
+    pub first: Option<FirstRound>,
+    /// True if another write will follow soon. Its first round then travels with this write's second one.
+    pub continues: bool,
+}
+
+impl FirstRound {
+    /// The version that the replicas showed.
+    #[must_use]
+    pub fn base(&self) -> Version {
+        self.held.version()
+    }
+}
+
 impl QuorumClient {
     /// Runs the first round of a conditional write, while the caller still works on the record. Returns `None` if
     /// that fails; then the write runs it again.
@@ -203,7 +220,7 @@ impl QuorumClient {
         change: &Change,
         deadline: Duration,
     ) -> Result<ChangeOutcome, RequestError> {
-        self.change_prepared(change, None, deadline).await
+        self.change_prepared(change, &mut Rounds::default(), deadline).await
     }
 
     /// [`Self::change_here`], with the result of a first round that has run already.
@@ -211,7 +228,7 @@ impl QuorumClient {
     pub(super) async fn change_prepared(
         &self,
         change: &Change,
-        prepared: Option<FirstRound>,
+        rounds: &mut Rounds,
         deadline: Duration,
     ) -> Result<ChangeOutcome, RequestError> {
         let until = Instant::now() + deadline;
@@ -221,7 +238,7 @@ impl QuorumClient {
             return Err(RequestError::Busy(text.to_owned()));
         };
         let mut is_out = false;
-        let proposed = self.propose(change, prepared, until, &mut is_out);
+        let proposed = self.propose(change, rounds, until, &mut is_out);
         let proposed = timeout_at(until, proposed).await;
         let outcome = match proposed.unwrap_or(Err(RequestError::Deadline(deadline))) {
             Err(error) if is_out => Ok(unknown(error.to_string())),
@@ -235,7 +252,7 @@ impl QuorumClient {
     async fn propose(
         &self,
         change: &Change,
-        mut prepared: Option<FirstRound>,
+        rounds: &mut Rounds,
         until: Instant,
         is_out: &mut bool,
     ) -> Result<ChangeOutcome, RequestError> {
@@ -246,11 +263,11 @@ impl QuorumClient {
         let mut pause = PAUSE_MIN;
         let mut below = Version::ZERO;
         for _ in 0..CHANGE_TRIES_MAX {
-            let (ballot, round) = match (prepared.take(), below) {
+            let (ballot, round) = match (rounds.first.take(), below) {
                 (Some(FirstRound { context: earlier, ballot, held }), _) => {
                     // The record goes to the replicas that promised its ballot.
                     context = earlier;
-                    context.until = until;
+                    (context.until, context.begun_micros) = (until, self.clock.now_micros());
                     (ballot, PromiseRound::Promised(held))
                 }
                 (None, below) => {
@@ -293,10 +310,16 @@ impl QuorumClient {
                 }
             };
             let told = change.edit.tells().then(|| record.clone());
+            let mut next = match rounds.continues {
+                true => Some(self.issue().await?).filter(|next| ballot < *next),
+                false => None,
+            };
             // If the caller drops this future from here on, the outcome is unknown.
             *is_out = true;
-            match self.accept_all(&mut context, base, record).await? {
+            match self.accept_all(&mut context, base, record.clone(), &mut next).await? {
                 AcceptOutcome::Done => {
+                    let held = MajorityRecord { record: Some(record), is_settled: true };
+                    rounds.first = next.map(|ballot| FirstRound { context, ballot, held });
                     return Ok(ChangeOutcome::Done { version: ballot, record: told });
                 }
                 AcceptOutcome::InDoubt(reason) => return Ok(unknown(reason)),

@@ -45,7 +45,7 @@ use std::{
 };
 
 use change::key_locks::KeyLocks;
-pub use change::{Change, FirstRound};
+pub use change::{Change, FirstRound, Rounds};
 pub use health::Health;
 pub use list::{List, Lister, MajorityListing};
 use read::AskedForSteps;

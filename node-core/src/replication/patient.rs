@@ -8,7 +8,7 @@ use tako_flatbuf::{ChangeOutcome, Record};
 use tako_types::ErrorKind;
 use tokio::time::{Instant, sleep};
 
-use super::{Change, FirstRound, QuorumClient, Read, RequestError};
+use super::{Change, QuorumClient, Read, RequestError, Rounds};
 
 /// First pause before a retry; it doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -58,18 +58,18 @@ impl QuorumClient {
         self.repeat_change(change, deadline, true).await
     }
 
-    /// [`Self::change_from_here`], with the result of [`Self::prepare_change`] for the same key.
+    /// [`Self::change_from_here`], with a first round of the same key that may have run already.
     ///
     /// # Errors
     /// Those of [`Self::change`].
     pub async fn change_after(
         &self,
-        prepared: Option<FirstRound>,
+        rounds: &mut Rounds,
         change: &Change,
         deadline: Duration,
     ) -> Result<ChangeOutcome, RequestError> {
         let begun = Instant::now();
-        match self.change_prepared(change, prepared, deadline).await {
+        match self.change_prepared(change, rounds, deadline).await {
             // Nothing was written, so the write may begin again.
             Err(_) => {
                 let left = deadline.saturating_sub(begun.elapsed());

@@ -25,7 +25,8 @@
 //! - The key moved, or too few replicas took the write, or too few of them vote. If no replica took
 //!   the record, it may go above anything newer, because no client saw it. If N−W+1 voting replicas
 //!   took it, anything newer is concurrent and settles the write. Otherwise the two cases cannot be
-//!   told apart, and the client gets an unknown outcome ([`OVERTAKEN`]).
+//!   told apart, and the client gets an unknown outcome ([`OVERTAKEN`]). They can if this process made
+//!   both writes.
 //! - A conditional write changed the key. `changed.rs` finds out whether it saw this write.
 //! - None of these. Then the write gets its second version, although the example remains possible:
 //!   the read and the write of `b` may both happen between two replicas' answers. To refuse here
@@ -232,7 +233,12 @@ impl QuorumClient {
                     | WriteOutcome::Changed(_),
                     Some(count),
                 )
-                | (WriteOutcome::InDoubt(count), _) => return Err(in_doubt(count)),
+                | (WriteOutcome::InDoubt(count), _) => {
+                    let later = self.later_write(write, version, until).await;
+                    return later
+                        .map(|version| Written { version, won: false })
+                        .ok_or_else(|| in_doubt(count));
+                }
                 (WriteOutcome::Changed(newest), _) => {
                     let sent = Sent { write, version, newest };
                     return self.put_beside_changes(sent, context, &mut retry).await;
@@ -264,6 +270,28 @@ impl QuorumClient {
                 }
             }
         }
+    }
+
+    /// The version of a plain write that this process issued after `version`, and that is complete now. A
+    /// write in doubt may settle for it, because the two are certainly concurrent.
+    #[boxed]
+    async fn later_write(
+        &self,
+        write: &Write,
+        version: Version,
+        until: Instant,
+    ) -> Option<Version> {
+        if write.w.is_some() || write.timestamp_micros.is_some() {
+            return None;
+        }
+        let found_micros = self.clock.now_micros();
+        let newest = self.get_settled(&write.key, until).await.ok()??;
+        let later = newest.version();
+        if later.origin != version.origin || later <= version || newest.root().is_some() {
+            return None;
+        }
+        let left = until.saturating_duration_since(Instant::now());
+        self.repair(newest, found_micros, left).await.ok().map(|()| later)
     }
 
     /// Issues a version of this process above another one.

@@ -43,7 +43,9 @@ locals {
   kms_key_arn          = var.kms_key == null ? null : var.kms_key.arn
   kms_key_arns         = [for key in [var.kms_key, var.release_kms_key] : key.arn if key != null]
 
-  node_group = var.node_group == null ? null : merge(var.node_group, { name = "${var.cluster}-node" })
+  node_group = var.node_group == null ? null : {
+    name = "${var.cluster}-node", max = var.node_group.max, instance_type = var.node_group.instance_type, spot = var.node_group.spot
+  }
   autoscale = var.node_group == null ? null : merge(var.node_group.targets, {
     min = length(module.sizing.nodes)
     max = length(module.sizing.nodes) + var.node_group.max

@@ -7,7 +7,11 @@
 //! is read. Values longer than `FREE_BYTES` need a share of `body_bytes_max`. A client may stay
 //! idle between requests without limit, but not within a request.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
@@ -17,7 +21,7 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::{Instant, sleep_until},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
 use super::{
     Port,
@@ -60,6 +64,7 @@ pub(super) async fn run(stream: BoxStream, port: Arc<Port>, shutdown: Cancellati
         input: BytesMut::new(),
         output: BytesMut::new(),
         looked: 0,
+        moment: None,
         skip: 0,
         share: None,
         is_large: false,
@@ -67,7 +72,7 @@ pub(super) async fn run(stream: BoxStream, port: Arc<Port>, shutdown: Cancellati
         keys: KeyMap::default(),
         door: ConnectionAccess::new(port.gateway.options.access.clone()),
     };
-    // A token of its own, because each wait enters and leaves the token's list of waiters.
+    // A token of its own, because each wait locks the token.
     let shutdown = shutdown.child_token();
     // An error of the connection needs no handling: the client has seen it.
     if connection.serve(&shutdown).await.is_ok() {
@@ -100,6 +105,8 @@ struct Connection {
     output: BytesMut,
     /// Bytes of the input that are known to have no line end.
     looked: usize,
+    /// Shared by requests that follow each other without any wait.
+    moment: Option<Moment>,
     /// Remaining bytes of a refused value, to be discarded.
     skip: usize,
     /// Memory share of the request that is being received.
@@ -111,6 +118,13 @@ struct Connection {
     door: ConnectionAccess,
 }
 
+/// The time and the configuration by which a request is read.
+#[derive(Clone, Copy)]
+struct Moment {
+    now_micros: u64,
+    value_bytes_max: usize,
+}
+
 /// Decision to keep the connection or to end it.
 enum Flow {
     On,
@@ -119,6 +133,7 @@ enum Flow {
 
 impl Connection {
     async fn serve(&mut self, shutdown: &CancellationToken) -> std::io::Result<()> {
+        let mut stopped = pin!(shutdown.cancelled());
         loop {
             let wanted = loop {
                 self.skip_bytes();
@@ -138,7 +153,7 @@ impl Connection {
                 // A connection that may stay idle does not keep a large buffer.
                 self.input = BytesMut::new();
             }
-            if !self.receive(wanted, shutdown).await? {
+            if !self.receive(wanted, stopped.as_mut()).await? {
                 return Ok(());
             }
         }
@@ -155,9 +170,17 @@ impl Connection {
             return Next::Part(1);
         }
         let serving = &self.port.gateway.serving;
-        let limit = serving.replica_client().config.current().config.cluster.value_bytes_max;
-        let limit = self.door.value_bytes_max(limit);
-        let now_micros = serving.clock().now_micros();
+        let Moment { now_micros, value_bytes_max } = *self.moment.get_or_insert_with(|| Moment {
+            now_micros: serving.clock().now_micros(),
+            value_bytes_max: serving
+                .replica_client()
+                .config
+                .current()
+                .config
+                .cluster
+                .value_bytes_max,
+        });
+        let limit = self.door.value_bytes_max(value_bytes_max);
         match self.input[0] {
             binary::REQUEST => binary::next(&mut self.input, now_micros, limit),
             _ => text::next(&mut self.input, &mut self.looked, now_micros, limit),
@@ -173,7 +196,7 @@ impl Connection {
             other => other,
         };
         // The received bytes became no request, so their share is returned.
-        self.share = None;
+        (self.share, self.moment) = (None, None);
         match next {
             Next::Part(_) | Next::Request(_) => {}
             Next::Say(said) => {
@@ -247,6 +270,7 @@ impl Connection {
     /// Starts a request as soon as it does not conflict with the running ones.
     async fn begin(&mut self, request: Request) -> std::io::Result<()> {
         let Request { mut operations, reply } = request;
+        let moment = self.moment.take();
         let prefix = &self.port.gateway.options.memcached_prefix;
         if !prefix.is_empty() {
             operations.iter_mut().for_each(|operation| operation.behind(prefix));
@@ -264,9 +288,10 @@ impl Connection {
         // more input has arrived.
         if self.running.is_empty() {
             if span.is_none()
-                && let Some(outcome) = execute_at_once(&self.port, &operations)
+                && let Some(Moment { now_micros, .. }) = moment
+                && let Some(outcome) = execute_at_once(&self.port, &operations, now_micros)
             {
-                self.share = None;
+                (self.share, self.moment) = (None, moment);
                 return self.answer(&reply, &[outcome]).await;
             }
             if self.input.is_empty() {
@@ -345,6 +370,7 @@ impl Connection {
     }
 
     async fn send(&mut self) -> std::io::Result<()> {
+        self.moment = None;
         if !self.output.is_empty() {
             add(&self.port.counters.bytes_written, self.output.len() as u64);
             self.stream.write_all(&self.output).await?;
@@ -377,7 +403,7 @@ impl Connection {
     async fn receive(
         &mut self,
         wanted: usize,
-        shutdown: &CancellationToken,
+        mut stopped: Pin<&mut WaitForCancellationFuture<'_>>,
     ) -> std::io::Result<bool> {
         let stall = self.port.gateway.options.body_stall;
         if FREE_BYTES < wanted {
@@ -401,7 +427,7 @@ impl Connection {
             let got = tokio::select! {
                 biased;
                 got = read => got?,
-                () = shutdown.cancelled() => return Ok(false),
+                () = &mut stopped => return Ok(false),
                 () = too_slow, if in_the_middle => return Ok(false),
             };
             if got == 0 {

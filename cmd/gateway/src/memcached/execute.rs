@@ -16,10 +16,14 @@ use super::{
 const AT_ONCE: usize = 256;
 
 /// Like [`execute`], but only if the answer is in memory. Otherwise does nothing and returns `None`.
-pub(super) fn execute_at_once(port: &Port, operations: &[Operation]) -> Option<Outcome> {
+pub(super) fn execute_at_once(
+    port: &Port,
+    operations: &[Operation],
+    now_micros: u64,
+) -> Option<Outcome> {
     let [Operation::Get(key)] = operations else { return None };
     let record = port.gateway.serving.get_at_once(key)?;
-    Some(got(port, record))
+    Some(got(port, record, now_micros))
 }
 
 pub(super) async fn execute(port: &Port, mut operations: Vec<Operation>) -> Vec<Outcome> {
@@ -44,7 +48,7 @@ async fn execute_one(port: &Port, operation: Operation) -> Outcome {
     match operation {
         Operation::Get(key) => {
             match serving.get_patiently(&Read { key, r: None }, deadline).await {
-                Ok(record) => got(port, record),
+                Ok(record) => got(port, record, serving.clock().now_micros()),
                 Err(error) => failed(port, &error),
             }
         }
@@ -83,8 +87,7 @@ async fn execute_one(port: &Port, operation: Operation) -> Outcome {
     }
 }
 
-fn got(port: &Port, record: Option<Record>) -> Outcome {
-    let now_micros = port.gateway.serving.clock().now_micros();
+fn got(port: &Port, record: Option<Record>, now_micros: u64) -> Outcome {
     let live = record.filter(|it| it.is_live_at(now_micros));
     if let Some(live) = &live {
         port.accesses.note(live.version(), now_micros);

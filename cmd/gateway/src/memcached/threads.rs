@@ -5,6 +5,7 @@
 
 use std::{io, sync::Arc, thread};
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use futures::future::join_all;
 use tako_flatbuf::{BoxStream, Listener};
@@ -41,6 +42,7 @@ impl Listener for InTurn {
 ///
 /// # Errors
 /// That of the system, if it cannot start a single thread. With fewer than `threads`, the port is served too.
+#[boxed]
 pub async fn serve_memcached_on_threads(
     threads: usize,
     listener: Box<dyn Listener>,

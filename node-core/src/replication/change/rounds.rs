@@ -74,6 +74,8 @@ pub(in crate::replication) enum AcceptOutcome {
 #[derive(Default)]
 struct Said {
     is_done: bool,
+    /// True if a replica took the record, but did not promise the next ballot.
+    lacks_promise: bool,
     may_be_held: bool,
     moved: bool,
     /// The highest version that was in the way, if there was one.
@@ -143,16 +145,19 @@ impl QuorumClient {
     }
 
     /// Second round: sends the record to all replicas. If the key moves meanwhile, `context` moves with it.
+    /// `next` is a ballot that the replicas should promise as well. It becomes `None` unless a majority did.
     pub(in crate::replication) async fn accept_all(
         &self,
         context: &mut RequestContext,
         base: Version,
         record: Record,
+        next: &mut Option<Version>,
     ) -> Result<AcceptOutcome, RequestError> {
         let mut pauses = LOST_PAUSES.into_iter();
         let mut may_be_held = false;
         loop {
-            let mut said = self.accept_once(context, base, &record).await;
+            let mut said = self.accept_once(context, base, &record, *next).await;
+            next.take_if(|_| !said.is_done || said.lacks_promise);
             may_be_held |= said.may_be_held;
             if said.is_done {
                 return Ok(AcceptOutcome::Done);
@@ -198,14 +203,24 @@ impl QuorumClient {
         }
     }
 
-    async fn accept_once(&self, context: &RequestContext, base: Version, record: &Record) -> Said {
+    async fn accept_once(
+        &self,
+        context: &RequestContext,
+        base: Version,
+        record: &Record,
+        next: Option<Version>,
+    ) -> Said {
         let (set, also) = context.needs(Level::Majority);
         let time = Self::call_deadline(context.until, record.bytes().len());
         let send = |node: &NodeId| {
-            let request = Request::Accept { partition: context.p, base, record: record.clone() };
-            self.ask_replica(context, node, time, request, Response::accept)
+            let request =
+                Request::Accept { partition: context.p, base, record: record.clone(), next };
+            self.ask_replica(context, node, time, request, |response| match response {
+                Response::AcceptAndPromise(outcome) => Ok((outcome, true)),
+                other => Ok((other.accept()?, false)),
+            })
         };
-        let mut answers: RoundAnswers<PutOutcome> = context.writers().map(send).collect();
+        let mut answers: RoundAnswers<(PutOutcome, bool)> = context.writers().map(send).collect();
         let mut tally = Tally::new(set, also, OnNewer::Refuses);
         let mut said = Said::default();
         let mut until: Option<Instant> = None;
@@ -220,7 +235,8 @@ impl QuorumClient {
                 break;
             };
             let Some((node, answer)) = next else { break };
-            match answer {
+            said.lacks_promise |= matches!(answer, Ok((PutOutcome::Accepted { .. }, false)));
+            match answer.map(|(outcome, _)| outcome) {
                 Ok(PutOutcome::Accepted { incarnation, voting, known }) => {
                     said.may_be_held = true;
                     for void in tally.ack(&node, incarnation, voting, &known) {

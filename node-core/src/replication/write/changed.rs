@@ -82,7 +82,10 @@ impl QuorumClient {
                     let head = write.head(ballot);
                     let content_type = write.content_type.as_deref();
                     let record = Record::encode(&write.key, head, content_type, &write.value);
-                    match self.accept_all(&mut context, held.version(), record.clone()).await? {
+                    match self
+                        .accept_all(&mut context, held.version(), record.clone(), &mut None)
+                        .await?
+                    {
                         AcceptOutcome::Done => {
                             self.reach_level(&context, &record, write).await?;
                             return Ok(Written { version: ballot, won: true });

@@ -300,7 +300,7 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "hash:",
             "consistency: most\n        hash:",
-            "deployments.d.consistency: line 4, column 22: `most` is not known here; write one of quorum, one, all",
+            "deployments.d.consistency: line 4, column 22: `most` is not known here; write one of quorum, one, all, available",
         ),
         (
             "deployments:",
@@ -559,8 +559,8 @@ fn a_published_document_answers_who_holds_what() {
     assert_eq!(ids(1), ["n3", "n4"]);
     assert!(ids(4).is_empty());
     assert_eq!(document.partitions_of(&"n4".into()), [PartitionId(1), PartitionId(2)]);
-    assert_eq!(document.quorum(PartitionId(0)), Quorum { n: 3, w: 2, r: 2 });
-    assert_eq!(document.quorum(PartitionId(1)), Quorum { n: 2, w: 2, r: 1 });
+    assert_eq!(document.quorum(PartitionId(0)), Quorum { n: 3, w: 2, r: 2, may_lower: false });
+    assert_eq!(document.quorum(PartitionId(1)), Quorum { n: 2, w: 2, r: 1, may_lower: false });
     assert_eq!(document.node(&"n3".into()).map(|n| n.rpc_port), Some(4713));
     assert_eq!(document.bucket_of(&"n2".into()), Some("b1"));
     assert!(document.node(&"n9".into()).is_none());

@@ -2,7 +2,7 @@
 //!
 //! The rule is in `write.rs`: a write whose version may have been seen gets no other.
 
-use super::*;
+use super::{reads::shows, *};
 
 /// Above every version that a clock of today issues.
 const NEWER: Version = Version { micros: u64::MAX / 2, origin: 1 };
@@ -80,4 +80,38 @@ async fn a_write_whose_key_moved_waits_but_a_moment_for_a_replica_that_does_not_
     let began = Instant::now();
     scene.put(None).await.expect("two of three each");
     assert!(began.elapsed() < Duration::from_millis(200), "took {:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_in_doubt_settles_for_a_later_write_only_of_its_own_process() {
+    for is_own in [true, false] {
+        let scene = Scene::new(document(1, None, OLD, NEW)).await;
+        let later = Arc::new(std::sync::OnceLock::new());
+        for n in OLD.iter().chain(NEW) {
+            let (later, takes_first) = (later.clone(), AtomicBool::new(*n == 1));
+            scene.node(*n).answers(move |request| {
+                if let Request::Put { record, .. } = request {
+                    let later = later.get_or_init(|| {
+                        let mut head = *record.head();
+                        head.version.micros += 1;
+                        if !is_own {
+                            head.version.origin ^= 1;
+                        }
+                        Record::encode(&key(), head, None, b"later")
+                    });
+                    if record.version() < later.version()
+                        && !takes_first.swap(false, Ordering::AcqRel)
+                    {
+                        return superseded(later.version());
+                    }
+                }
+                shows(request, later.get().cloned(), false)
+            });
+        }
+        scene.node(2).knows([write_both()]);
+        scene.node(3).delay.set(CALL_DEADLINE * 2).expect("told once");
+        let written = scene.put(None).await.ok();
+        let version = later.get().expect("the write was sent").version();
+        assert_eq!(written, is_own.then_some(Written { version, won: false }));
+    }
 }

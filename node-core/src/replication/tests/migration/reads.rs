@@ -122,7 +122,7 @@ impl Scene {
 }
 
 /// The answer of a replica at step 7 with this vote.
-fn shows(
+pub(super) fn shows(
     request: &Request,
     held: Option<Record>,
     covered: bool,

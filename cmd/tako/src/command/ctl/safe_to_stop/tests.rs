@@ -1,7 +1,6 @@
 //! Tests with three nodes, with and without a migration.
 
 use tako_coordinator::Standings;
-use tako_flatbuf::NodeState;
 use tako_types::{
     ClusterId,
     config::{Phase, Published},

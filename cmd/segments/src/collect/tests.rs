@@ -1,0 +1,104 @@
+//! A merge stops between its new part and its new head, while a scrub deletes that part. Nobody else writes.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use tako_flatbuf::MemoryNetwork;
+use tako_journal::{Blocking, FsDisk};
+use tako_node_core::{
+    configuration::ConfigSource,
+    node::{JOURNAL_FILE_BYTES, Node, NodeOptions},
+};
+use tako_sqlite::Script;
+use tako_types::{Clock, NodeId, SystemClock, limits::HEALING_INTERVAL_MIN};
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::{
+    Launch, SegmentOptions,
+    image::Image,
+    runs::Merge,
+    upkeep::{Ended, Upkeep},
+};
+
+/// A clock that is so many microseconds ahead.
+#[derive(Debug, Default)]
+struct Ahead(AtomicU64);
+
+impl Clock for Ahead {
+    fn now_micros(&self) -> u64 {
+        SystemClock.now_micros() + self.0.load(Ordering::Relaxed)
+    }
+}
+
+async fn start_node(folder: &std::path::Path, clock: Arc<Ahead>) -> Arc<Node> {
+    let file = folder.join("config.yaml");
+    let text = "partitions: 4\nrequest_deadline: 30s\nactive_deployment: d\n\
+                deployments: {d: {hash: {buckets_per_key: 1}, buckets: {b1: {n1: [localhost, 4701]}}}}";
+    std::fs::write(&file, text).expect("written");
+    let options = NodeOptions {
+        claim: None,
+        id: NodeId::new("n1"),
+        var: folder.to_owned(),
+        source: ConfigSource::File(file),
+        store: None,
+        accept_loss: false,
+        clock,
+        seed: 1,
+        network: Arc::new(MemoryNetwork::default().as_host("n1")),
+        disk: Arc::new(FsDisk),
+        blocking: Blocking::Threads,
+        upkeep: tako_snapshot::Upkeep::default(),
+        journal_file_bytes: JOURNAL_FILE_BYTES,
+        memory_bytes: Some(1 << 28),
+        healing_interval_min: HEALING_INTERVAL_MIN,
+        segments: None,
+    };
+    Node::start(options, CancellationToken::new()).await.expect("a node starts")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_merge_never_names_the_part_that_a_scrub_deleted() {
+    let (folder, clock) = (tempfile::tempdir().expect("a folder"), Arc::<Ahead>::default());
+    let node = start_node(folder.path(), clock.clone()).await;
+    let (client, id) = (&node.serving, &SegmentId::new(b"shop").expect("an id"));
+    for _ in 0..300 {
+        if load(client, id).await.is_ok() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    // Each commit makes a run, and the writer merges none.
+    let sizes = Sizes { head_bytes: 1, runs: 100, ..Sizes::default() };
+    let segments =
+        Segments::new(Some(SegmentOptions { launch: Launch::Here, processes: 1, sizes }));
+    for table in ["a", "b", "c"] {
+        let sql = format!("CREATE TABLE {table} (x)");
+        let script = Script { sql, time_millis: 30_000, ..Script::default() };
+        assert!(segments.commit(client, id, script).await.is_ok());
+    }
+    let pages = async || {
+        let (_, head) = load(client, id).await.expect("a head");
+        let image = Image::open(client, id, &head).await.expect("read");
+        image.expect("all parts exist").unpack().expect("pages")
+    };
+    let before = pages().await;
+
+    let (version, mut head) = load(client, id).await.expect("a head");
+    let merge = Merge::of(&head, &Sizes { runs: 2, ..sizes }, None).expect("three runs");
+    let made = merge.run(client, id, &sizes).await.expect("merged");
+    assert!(merge.apply(&mut head, made, made.micros));
+    clock.0.store(2 * sizes.orphan_micros, Ordering::Relaxed);
+    segments.judge_part(client, id, made.id, made.micros).await.expect("judged");
+    assert_eq!(parts::read_pages(client, id, made.id).await.expect("read"), None);
+
+    // It had stopped after its check of the part's age.
+    let late = write(client, &id.key(), unchanged(version), Some(head.encode())).await;
+    assert!(matches!(late, Ok(ChangeOutcome::Fails { .. })), "{late:?}");
+    // It tries again with the new head.
+    let ended = Ended::Merge(merge, Ok(made));
+    segments.finish(client, id, &mut None, &mut Upkeep::default(), ended).await;
+    assert_eq!(pages().await, before);
+}
