@@ -12,6 +12,8 @@
 //! unfinished write can come back. Then the head says if the commit is in: it names the newest commit of each
 //! of its last writers. A writer commits nothing else before that.
 
+mod queue;
+
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -24,6 +26,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+use self::queue::Queue;
 use crate::{
     Answer, Rows, SegmentError, SegmentId, Segments, TRIES,
     collect::is_usable,
@@ -40,8 +43,6 @@ use crate::{
 
 /// Most scripts that wait for a segment. More are refused.
 const WAITING_MAX: usize = 1_024;
-/// Most scripts of one commit.
-const BATCH_MAX: usize = 64;
 /// A commit leaves up to this many times `head_bytes` in the head. The next one moves them while SQLite runs.
 const HEAD_SLACK: usize = 4;
 /// Pause before the next try to find out if a commit is in.
@@ -120,7 +121,7 @@ impl Segments {
         let writer = writer.unwrap_or_else(|| {
             let (writer, jobs) = mpsc::channel(WAITING_MAX);
             writers.insert(id.clone(), writer.clone());
-            detach(self.clone().write_segment(client.clone(), id.clone(), jobs));
+            detach(self.clone().write_segment(client.clone(), id.clone(), Queue::new(jobs)));
             writer
         });
         writer.try_send(job).map_err(|_| {
@@ -133,22 +134,32 @@ impl Segments {
         self: Arc<Self>,
         client: Arc<QuorumClient>,
         id: SegmentId,
-        mut jobs: mpsc::Receiver<Job>,
+        mut queue: Queue,
     ) {
         let (mut base, mut upkeep) = (None, Upkeep::default());
         loop {
-            let mut batch = Vec::new();
             let wait = self.patience(&client, base.as_ref());
             let received = tokio::select! {
                 biased;
                 ended = upkeep.ended() => {
-                    self.finish(&client, &id, &mut base, &mut upkeep, ended).await;
+                    if !queue.is_busy() || !self.take_in(&client, &id, &mut base, &ended).await {
+                        self.finish(&client, &id, &mut base, &mut upkeep, ended).await;
+                        continue;
+                    }
+                    // The next commit stores the merged run, unless none comes.
+                    let before = base.as_ref().and_then(|base| base.version);
+                    let _ = timeout(IN_A_ROW, queue.wait()).await;
+                    self.commit_batch(&client, &id, &mut queue, &mut base).await;
+                    if let Some(ahead) = base.take_if(|base| base.version == before) {
+                        self.write_tidied(&client, &id, ahead, &mut base).await;
+                    }
+                    self.tidy(&client, &id, &mut base, &mut upkeep).await;
                     continue;
                 }
-                received = timeout(wait, jobs.recv_many(&mut batch, BATCH_MAX)) => received.is_ok(),
+                received = timeout(wait, queue.wait()) => received.is_ok(),
             };
             if received {
-                self.commit_batch(&client, &id, batch, &mut base).await;
+                self.commit_batch(&client, &id, &mut queue, &mut base).await;
                 self.tidy(&client, &id, &mut base, &mut upkeep).await;
                 continue;
             }
@@ -158,7 +169,7 @@ impl Segments {
             // Two tasks for one segment would share its session in the SQL process. So this one ends only if
             // nothing was sent, which the lock keeps true.
             let mut writers = self.writers.lock();
-            if jobs.is_empty() {
+            if queue.is_empty() {
                 writers.remove(&id);
                 return;
             }
@@ -169,27 +180,27 @@ impl Segments {
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        mut jobs: Vec<Job>,
+        queue: &mut Queue,
         base: &mut Option<Base>,
     ) {
         let mut tries = TRIES;
         loop {
             // Scripts whose clients have left are not run. None of them is committed yet.
-            jobs.retain(|job| !job.answer.is_closed());
-            if jobs.is_empty() {
+            queue.batch.retain(|job| !job.answer.is_closed());
+            if queue.batch.is_empty() {
                 return;
             }
             if tries == 0 {
                 let text = "other nodes kept writing this segment; retry";
-                return fail_all(jobs, &SegmentError::Unavailable(text.into()));
+                return queue.fail_batch(&SegmentError::Unavailable(text.into()));
             }
             tries -= 1;
-            let mut results = Vec::with_capacity(jobs.len());
-            match self.try_commit(client, id, &mut jobs, &mut results, base).await {
+            let mut results = Vec::with_capacity(queue.batch.len());
+            match self.try_commit(client, id, queue, &mut results, base).await {
                 Ok(Outcome::Again) => *base = None,
                 Ok(Outcome::Done(version)) => {
                     // Scripts without a result wait for the next commit.
-                    for (job, result) in jobs.drain(..results.len()).zip(results) {
+                    for (job, result) in queue.batch.drain(..results.len()).zip(results) {
                         let answer = result.map(|rows| Answer { version, rows: Rows::Whole(rows) });
                         let _ = job.answer.send(answer);
                     }
@@ -197,7 +208,7 @@ impl Segments {
                 }
                 Err(error) => {
                     *base = None;
-                    return fail_all(jobs, &error);
+                    return queue.fail_batch(&error);
                 }
             }
         }
@@ -208,7 +219,7 @@ impl Segments {
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        jobs: &mut Vec<Job>,
+        queue: &mut Queue,
         results: &mut Vec<Result<Bytes, SegmentError>>,
         base: &mut Option<Base>,
     ) -> Result<Outcome, SegmentError> {
@@ -219,7 +230,7 @@ impl Segments {
             Some(base) => base,
             None => Base::load(client, id).await?,
         };
-        let lane = jobs.first().map_or(Lane::Short, |job| job.lane);
+        let lane = queue.batch.first().map_or(Lane::Short, |job| job.lane);
         let is_long = lane == Lane::Long;
         let take_lease = async || match is_long {
             true => pool.lease(id, lane).await,
@@ -252,9 +263,11 @@ impl Segments {
             }
         };
         // A script can make a segment that has no page yet.
-        let makes_it = version.is_none() && jobs.first().is_some_and(|job| job.script.is_first);
+        let makes_it =
+            version.is_none() && queue.batch.first().is_some_and(|job| job.script.is_first);
         let run = async {
-            let ran = run_all(&mut lease, id, version.is_some(), jobs, results).await;
+            queue.gather().await;
+            let ran = run_all(&mut lease, id, version.is_some(), &mut queue.batch, results).await;
             if is_long {
                 lease.close(id).await;
             }
@@ -410,11 +423,5 @@ async fn run_all(
             }
             Ran::default()
         }
-    }
-}
-
-fn fail_all(jobs: Vec<Job>, error: &SegmentError) {
-    for job in jobs {
-        let _ = job.answer.send(Err(error.clone()));
     }
 }

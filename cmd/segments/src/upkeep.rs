@@ -8,7 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tako_flatbuf::{ChangeOutcome, SegmentPart};
+use tako_flatbuf::{ChangeOutcome, SegmentHead, SegmentPart};
 use tako_node_core::replication::QuorumClient;
 use tokio::{
     task::JoinHandle,
@@ -144,6 +144,41 @@ impl Segments {
         is_busy || base.as_ref().is_some_and(|base| !base.head.dropped.is_empty())
     }
 
+    /// Puts a short merged run into the head in memory. If this returns `true`, the caller stores that head next,
+    /// or drops it. Otherwise the result needs [`Self::finish`].
+    pub(crate) async fn take_in(
+        &self,
+        client: &QuorumClient,
+        id: &SegmentId,
+        base: &mut Option<Base>,
+        ended: &Ended,
+    ) -> bool {
+        let (Ended::Merge(merge, Ok(made)), Some(Base { head, .. })) = (ended, base) else {
+            return false;
+        };
+        let is_usable = is_usable(made, client.clock().now_micros(), &self.sizes);
+        let is_short = !made.is_index && !merge.drops_index();
+        is_usable && is_short && self.apply_merge(client, id, head, merge, *made).await
+    }
+
+    /// [`Merge::apply`], and keeps the list of dropped parts short.
+    async fn apply_merge(
+        &self,
+        client: &QuorumClient,
+        id: &SegmentId,
+        head: &mut SegmentHead,
+        merge: &Merge,
+        made: SegmentPart,
+    ) -> bool {
+        if !merge.apply(head, made, client.clock().now_micros()) {
+            return false;
+        }
+        if let Err(error) = runs::shorten_dropped(client, id, head, &self.sizes).await {
+            tracing::debug!(segment = id.as_str(), "the list of dropped parts stays: {error}");
+        }
+        true
+    }
+
     /// Takes the result of a task into the head.
     pub(crate) async fn finish(
         &self,
@@ -208,14 +243,11 @@ impl Segments {
                 *base = Some(Base { version, head, committed, last: None });
                 return;
             }
-            if !merge.apply(&mut head, made, client.clock().now_micros()) {
+            if !self.apply_merge(client, id, &mut head, &merge, made).await {
                 // Another node merged these runs, or the whole segment was replaced.
                 *base = Some(Base { version, head, committed, last: None });
                 let _ = parts::delete(client, id, made.id, made.is_index).await;
                 return;
-            }
-            if let Err(error) = runs::shorten_dropped(client, id, &mut head, &self.sizes).await {
-                tracing::debug!(segment = id.as_str(), "the list of dropped parts stays: {error}");
             }
             self.write_tidied(client, id, Base { version, head, committed, last: None }, base)
                 .await;
@@ -231,7 +263,7 @@ impl Segments {
     }
 
     /// Writes a head whose database is the same as before. `base` stays `None` if that failed.
-    async fn write_tidied(
+    pub(crate) async fn write_tidied(
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,

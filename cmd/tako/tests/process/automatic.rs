@@ -75,7 +75,7 @@ fn a_joined_node_keeps_its_id_and_commands_still_work() {
 
     cluster.end_by_hand(first, Signal::KILL);
     cluster.join("a");
-    cluster.must_order(&["ctl", "safe-to-stop", "n3", "--wait", "60s"]);
+    wait_for("j1", || (cluster.order(&["ctl", "safe-to-stop", "n3"]).0 == Some(0)).then_some(()));
     cluster.kill("n3");
     cluster.must_order(&["ctl", "detach", "n3"]);
     must_have(&cluster, &["j1", "j2", "n1", "n2"]);
