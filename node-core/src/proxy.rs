@@ -100,7 +100,8 @@ impl Proxy {
         let etc = options.var.as_ref().map(|var| folder_of(var, &options.id));
         // A proxy holds no records, so it may skip the configurations between the kept one and the one in
         // force. These may not even exist, because the data may have been restored to another root.
-        let config = Arc::new(ConfigCell::new(first, options.disk, etc)?.provisional());
+        let config =
+            Arc::new(ConfigCell::new(first, options.disk, etc)?.provisional().without_data());
         if let Ok(fresh) = watcher.fetch(Some(&config.current())).await {
             let _ = config.adopt(fresh);
         }

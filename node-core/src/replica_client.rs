@@ -47,6 +47,9 @@ pub struct ReplicaClient {
     /// The cluster whose data the nodes hold, once a node has named it.
     cluster: OnceLock<ClusterId>,
     http_port: AtomicU16,
+    /// The last configuration that a node sent, and its number. All running requests learn of a new one at once,
+    /// but only one decodes it.
+    fetched: tokio::sync::Mutex<(bytes::Bytes, u64)>,
 }
 
 impl ReplicaClient {
@@ -67,6 +70,7 @@ impl ReplicaClient {
             dispatcher: OnceLock::new(),
             cluster: OnceLock::new(),
             http_port: AtomicU16::new(0),
+            fetched: tokio::sync::Mutex::default(),
         })
     }
 
@@ -262,8 +266,15 @@ impl ReplicaClient {
         let request = Request::Configuration { above: current.epoch.number };
         let answer = self.remote(&current, node, CALL_DEADLINE, &request).await;
         let Ok(Response::Configuration { document: Some(document) }) = answer else { return };
+        let mut fetched = self.fetched.lock().await;
+        if fetched.0 == document && fetched.1 <= self.config.epoch().number {
+            return;
+        }
         match Published::decode(&document) {
-            Ok(document) => drop(self.config.adopt(document)),
+            Ok(decoded) => {
+                *fetched = (document, decoded.epoch.number);
+                self.config.offer(decoded).await;
+            }
             Err(error) => tracing::warn!(%node, "cannot read its configuration: {error}"),
         }
     }

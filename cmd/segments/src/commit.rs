@@ -160,6 +160,7 @@ impl Segments {
             };
             if received {
                 self.commit_batch(&client, &id, &mut queue, &mut base).await;
+                upkeep.is_crowded = queue.is_busy();
                 self.tidy(&client, &id, &mut base, &mut upkeep).await;
                 continue;
             }

@@ -21,12 +21,15 @@ use crate::{
     commit::{Base, SETTLE_PAUSE},
     head::Committed,
     parts::{self, write},
-    runs::{self, Merge},
+    runs::{self, Merge, Sizes},
     unchanged,
 };
 
 /// Runs with more bytes than this number of parts of full size are merged only by a task.
 const MERGED_AT_ONCE: u64 = 4;
+/// While many clients write, a head may have this many times more runs. Each commit makes one then, and fewer
+/// merges write each page less often.
+const CROWDED_RUNS: usize = 4;
 /// Pause after a merge that failed.
 const MERGE_PAUSE: Duration = Duration::from_secs(60);
 /// Shortest time after the last script until the task of a segment ends.
@@ -42,6 +45,8 @@ pub(crate) struct Upkeep {
     merge_after: Option<Instant>,
     /// True if the stored head still names parts that are gone.
     is_ahead: bool,
+    /// True while scripts share commits.
+    pub(crate) is_crowded: bool,
 }
 
 /// The result of a task.
@@ -110,7 +115,8 @@ impl Segments {
             return;
         }
         let busy = upkeep.merging.as_ref().map(|(merge, _)| merge);
-        let Some(merge) = Merge::of(head, &self.sizes, busy) else { return };
+        let runs = self.sizes.runs * if upkeep.is_crowded { CROWDED_RUNS } else { 1 };
+        let Some(merge) = Merge::of(head, &Sizes { runs, ..self.sizes }, busy) else { return };
         let is_long = merge.bytes() > MERGED_AT_ONCE * self.sizes.part_bytes as u64;
         let (sizes, merge_it) = (self.sizes, merge.clone());
         if !is_long && upkeep.merging.is_some() {
@@ -131,6 +137,7 @@ impl Segments {
         base: &mut Option<Base>,
         upkeep: &mut Upkeep,
     ) -> bool {
+        upkeep.is_crowded = false;
         if let Some(base) = base {
             base.committed = Committed::default();
         }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - the epoch number only grows;
-//! - a configuration is on disk before any other part of the process sees it;
+//! - a configuration is on disk before any other part of a node sees it;
 //! - a change that needs a migration is refused, with that reason.
 //!
 //! The process runs from the configuration on its disk and needs no coordinator.
@@ -26,11 +26,12 @@ pub use config_store::newest_kept;
 pub use events::log_changes;
 use parking_lot::Mutex;
 pub use source::{ConfigSource, SourceError, ask_coordinator, fetch_store, load_file};
-use tako_journal::Disk;
+use tako_journal::{Blocking, Disk};
 use tako_types::{
     Epoch,
     config::{ConfigError, Published},
 };
+use tokio::runtime::{Handle, RuntimeFlavor};
 pub use watch::ConfigWatcher;
 
 /// Reason why a configuration was not adopted.
@@ -71,6 +72,9 @@ pub struct ConfigCell {
     observer: OnceLock<Observer>,
     /// Held from the check to the change, so that the epoch cannot go back.
     adopting: Mutex<()>,
+    /// Held while the folder is written.
+    saving: Mutex<()>,
+    holds_data: bool,
 }
 
 impl ConfigCell {
@@ -91,6 +95,8 @@ impl ConfigCell {
             provisional: AtomicBool::new(false),
             observer: OnceLock::new(),
             adopting: Mutex::new(()),
+            saving: Mutex::new(()),
+            holds_data: true,
         };
         cell.keep(&cell.current())?;
         Ok(cell)
@@ -102,6 +108,12 @@ impl ConfigCell {
     pub fn provisional(self) -> Self {
         self.provisional.store(true, Ordering::Relaxed);
         self
+    }
+
+    /// Uses each new configuration before it is on disk, because requests wait for it. After a crash, such a
+    /// process may start with an older one, as if it had been away for longer.
+    pub(crate) fn without_data(self) -> Self {
+        Self { holds_data: false, ..self }
     }
 
     /// Calls `observer` before each change, with the configuration in force and the next one. The
@@ -144,12 +156,20 @@ impl ConfigCell {
     /// # Errors
     /// [`AdoptError`] if it must not or cannot be adopted; the old one stays in force.
     pub fn adopt(&self, offered: Published) -> Result<bool, AdoptError> {
+        self.adopt_after(offered, |offered| self.keep(offered))
+    }
+
+    fn adopt_after(
+        &self,
+        offered: Published,
+        keep: impl FnOnce(&Published) -> Result<(), AdoptError>,
+    ) -> Result<bool, AdoptError> {
         let _adopting = self.adopting.lock();
         let current = self.current();
         let result = self.check(&current, &offered).and_then(|newer| {
             if newer {
                 let offered = Arc::new(offered);
-                self.keep(&offered)?;
+                keep(&offered)?;
                 if let Some(observer) = self.observer.get() {
                     observer(&current, &offered);
                 }
@@ -174,6 +194,24 @@ impl ConfigCell {
         result
     }
 
+    /// [`Self::adopt`] for a process that serves: requests go on while the disk syncs. A refusal is logged.
+    pub(crate) async fn offer(self: &Arc<Self>, offered: Published) {
+        // A simulation has one thread, and its disk is in memory.
+        let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        let cell = self.clone();
+        if !has_threads {
+            let _ = self.adopt(offered);
+        } else if self.holds_data {
+            let _ = Blocking::Threads.run(move || cell.adopt(offered)).await;
+        } else if matches!(self.adopt_after(offered, |_| Ok(())), Ok(true)) {
+            tokio::task::spawn_blocking(move || {
+                if let Err(error) = cell.keep(&cell.current()) {
+                    tracing::warn!("{error}");
+                }
+            });
+        }
+    }
+
     fn check(&self, current: &Published, offered: &Published) -> Result<bool, AdoptError> {
         if offered.epoch.number < current.epoch.number {
             return Ok(false);
@@ -193,6 +231,7 @@ impl ConfigCell {
 
     fn keep(&self, document: &Published) -> Result<(), AdoptError> {
         let Some(folder) = &self.folder else { return Ok(()) };
+        let _saving = self.saving.lock();
         config_store::keep(self.disk.as_ref(), folder, document.epoch.number, &document.encode())
             .map_err(|source| AdoptError::Disk { path: folder.clone(), source })
     }

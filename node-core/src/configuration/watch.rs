@@ -144,8 +144,7 @@ impl ConfigWatcher {
             match self.fetch(Some(&cell.current())).await {
                 Ok(document) => {
                     self.said = None;
-                    // The cell logs a refusal and shows its reason.
-                    let _ = cell.adopt(document);
+                    cell.offer(document).await;
                 }
                 Err(error) => self.say(&error),
             }
