@@ -228,7 +228,7 @@ fn risks(begun: &Published, to: &str, sets: &Sets, standings: &Standings) -> Vec
     }
     if !old.is_empty() {
         out.push(format!(
-            "{} not answer now: each phase waits 30 s for such a node, and with fewer old nodes, fewer \
+            "{} not answer now: the move waits up to 30 s for such a node, and with fewer old nodes, fewer \
              further failures are tolerated in the meantime",
             named(&old, "does", "do")
         ));
