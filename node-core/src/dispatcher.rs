@@ -175,7 +175,11 @@ impl Dispatcher {
     async fn catch_up(&self, caller: &NodeId, epoch: u64) -> Result<(), RpcError> {
         let replica_client = self.replica_client();
         let config = &replica_client.config;
+        config.adopt_staged().await;
         let current = config.current();
+        if epoch <= current.epoch.number {
+            return Ok(());
+        }
         let sources = if current.node(caller).is_some() {
             vec![caller.clone()]
         } else {

@@ -338,7 +338,8 @@ impl Node {
         let background = self.background.clone();
         self.spawn_rpc(listener);
         let look = self.look.clone();
-        self.tasks.spawn(watcher.run(self.config.clone(), look, background.clone()));
+        let upkeep = self.replica.engine().snapshots().upkeep();
+        upkeep.spawn(&self.tasks, watcher.run(self.config.clone(), look, background.clone()));
         self.tasks.spawn(self.clone().keep_house());
         self.tasks.spawn(self.clone().distrust_a_failed_journal());
         let this = self.clone();

@@ -1,17 +1,13 @@
 //! Tests of running clusters with failing stores, disks, clocks and networks.
 
 use std::{
-    io,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use crate::common::{Cluster, eventually, get, one_bucket, put, text, write};
 use tako_flatbuf::NodeState;
-use tako_journal::{
-    FsDisk, Identity,
-    fault::{Call, Fault, FaultDisk},
-};
+use tako_journal::{FsDisk, Identity, fault::FaultDisk};
 use tako_node_core::replication::{Read, Write};
 use tako_snapshot::fault::{Match, When};
 use tako_types::PartitionId;
@@ -161,7 +157,7 @@ async fn a_failed_fsync_stops_acknowledgements_for_good_and_loses_none() {
     cluster.start("n1").await;
     cluster.serves("n1").await;
     put(cluster.serving("n1"), "kept", "v").await.expect("written");
-    disk.fail_nth(Call::SyncData, 1, Fault::Error(io::ErrorKind::Other));
+    disk.fail_sync_of(b"lost?");
     assert!(put(cluster.serving("n1"), "lost?", "v").await.is_err());
     disk.heal();
     assert!(put(cluster.serving("n1"), "later", "v").await.is_err(), "the first error is final");
@@ -185,7 +181,7 @@ async fn a_folder_whose_journal_failed_votes_after_a_restart_only_when_refilled(
         cluster.serves(id).await;
     }
     put(cluster.serving("n1"), "kept", "v").await.expect("written");
-    disk.fail_nth(Call::SyncData, 1, Fault::Error(io::ErrorKind::Other));
+    disk.fail_sync_of(b"elsewhere");
     put(cluster.serving("n1"), "elsewhere", "v").await.expect("the others have it");
     // The write may be complete before this node's own sync. The fault waits for that sync and
     // occurs once.

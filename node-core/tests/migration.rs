@@ -96,9 +96,9 @@ async fn a_bucket_is_moved_under_writes_and_nothing_is_lost() {
     }
 }
 
-/// A cluster that writes both sets, with a record in the journals of n1 and n2 that no step has read. Returns
-/// `None` if a node took a step meanwhile, as it does when another one seems to be away.
-async fn gathered_too_early(p: PartitionId) -> Option<(Cluster, PartitionStanding)> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_gathered_before_the_epoch_is_no_barrier() {
+    let p = partition_of("k");
     let mut cluster = Cluster::started(&BY_HAND.start(), &OLD).await;
     cluster.write_both("n1", "k", Kind::Value, "gathered").await;
     step_all(&cluster, "n1").await;
@@ -111,21 +111,7 @@ async fn gathered_too_early(p: PartitionId) -> Option<(Cluster, PartitionStandin
     cluster.publish(&BY_HAND.phase(3, Phase::WriteBoth, vec![])).await;
     cluster.noted(&OLD, 3).await;
     let row = standing_in(cluster.node("n1"), p).await.expect("held");
-    let is_early = covered(&row, "n1") < row.adopted_lsn.expect("noted");
-    is_early.then_some((cluster, row))
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_step_gathered_before_the_epoch_is_no_barrier() {
-    let p = partition_of("k");
-    let mut found = None;
-    for _ in 0..3 {
-        found = gathered_too_early(p).await;
-        if found.is_some() {
-            break;
-        }
-    }
-    let (mut cluster, row) = found.expect("no step comes in between");
+    assert!(covered(&row, "n1") < row.adopted_lsn.expect("noted"), "{row:?}");
     // The noted position never changes, even after later writes and restarts.
     let before = row.adopted_lsn;
     cluster.write_both("n1", "k", Kind::Value, "later").await;

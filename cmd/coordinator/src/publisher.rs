@@ -209,6 +209,7 @@ impl Publisher {
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let before = self.sender.borrow().published.epoch;
             let (source, result) = tokio::select! {
                 _ = look.tick() => (Source::File, self.look(false).await),
                 _ = ask.tick() => (Source::Store, self.follow().await),
@@ -228,6 +229,11 @@ impl Publisher {
                     (Source::File, self.answer(ordered).await)
                 }
             };
+            let in_force = self.sender.borrow().clone();
+            if in_force.published.epoch != before && self.is_moving() {
+                self.nodes.announce(&in_force.published).await;
+                drive.reset();
+            }
             let trouble = match result {
                 Ok(PollResult::Nothing) => continue,
                 Ok(PollResult::Settled) => None,

@@ -89,6 +89,10 @@ struct Faults {
     /// Kind of call, the count at which it fails (`None`: every call from now on), and the fault.
     planned: Vec<(Call, Option<u64>, Fault)>,
     space_bytes: Option<u64>,
+    /// Bytes whose sync must fail, until they are written.
+    awaited: Option<&'static [u8]>,
+    /// The file whose next sync fails.
+    failing: Option<u64>,
     sizes: BTreeMap<u64, u64>,
     names: BTreeMap<PathBuf, u64>,
     files: u64,
@@ -168,9 +172,16 @@ impl FaultDisk {
         self.faults.lock().planned.push((call, None, fault));
     }
 
+    /// Fails one sync: the next of the file that gets these bytes. Other files may sync before it.
+    pub fn fail_sync_of(&self, bytes: &'static [u8]) {
+        self.faults.lock().awaited = Some(bytes);
+    }
+
     /// Cancels all planned faults.
     pub fn heal(&self) {
-        self.faults.lock().planned.clear();
+        let mut faults = self.faults.lock();
+        faults.planned.clear();
+        (faults.awaited, faults.failing) = (None, None);
     }
 
     /// Limits the size of all files together; `None` removes the limit.
@@ -358,6 +369,13 @@ impl DiskFile for FaultFile {
         if let Some(Fault::Error(kind)) = fault {
             return Err(kind.into());
         }
+        if faults
+            .awaited
+            .take_if(|bytes| buffer.windows(bytes.len()).any(|it| it == *bytes))
+            .is_some()
+        {
+            faults.failing = Some(self.file);
+        }
         let taken = if fault.is_some() { buffer.len().div_ceil(2) } else { buffer.len() };
         faults.grow(self.file, offset + taken as u64)?;
         let count = self.inner.write_at(&buffer[..taken], offset)?;
@@ -370,7 +388,10 @@ impl DiskFile for FaultFile {
 
     fn sync_data(&self) -> io::Result<()> {
         // The lock is not held during the sync, so that others can write and queue meanwhile.
-        let checked = self.faults.lock().check(Call::SyncData);
+        let mut checked = self.faults.lock().check(Call::SyncData);
+        if self.faults.lock().failing.take_if(|file| *file == self.file).is_some() {
+            checked = Err(io::ErrorKind::Other.into());
+        }
         let done = checked.and_then(|()| self.inner.sync_data());
         let op = if done.is_ok() { Op::SyncData } else { Op::SyncFailed };
         self.faults.lock().record(|| op(self.file));

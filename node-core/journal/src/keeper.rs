@@ -33,7 +33,8 @@ const SPARE_LARGE: &str = "spare-large.tmp";
 /// Share of the budget for kept files: one part in this many.
 const KEPT_PART: u64 = 4;
 
-const ZEROS: &[u8] = &[0; 256 << 10];
+/// Linux caches a file in units as large as its first writes, and each sync walks through a whole unit.
+const ZEROS: &[u8] = &[0; 32 << 10];
 
 /// The reason why no new file is available.
 #[derive(Debug)]

@@ -72,8 +72,10 @@ pub struct ConfigCell {
     observer: OnceLock<Observer>,
     /// Held from the check to the change, so that the epoch cannot go back.
     adopting: Mutex<()>,
-    /// Held while the folder is written.
-    saving: Mutex<()>,
+    /// The configuration that was saved last. Held while the folder is written.
+    saved: Mutex<Option<Epoch>>,
+    /// A newer configuration that is ready for use; see [`Self::stage`].
+    staged: Mutex<Option<Published>>,
     holds_data: bool,
 }
 
@@ -95,7 +97,8 @@ impl ConfigCell {
             provisional: AtomicBool::new(false),
             observer: OnceLock::new(),
             adopting: Mutex::new(()),
-            saving: Mutex::new(()),
+            saved: Mutex::new(None),
+            staged: Mutex::new(None),
             holds_data: true,
         };
         cell.keep(&cell.current())?;
@@ -196,10 +199,8 @@ impl ConfigCell {
 
     /// [`Self::adopt`] for a process that serves: requests go on while the disk syncs. A refusal is logged.
     pub(crate) async fn offer(self: &Arc<Self>, offered: Published) {
-        // A simulation has one thread, and its disk is in memory.
-        let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let cell = self.clone();
-        if !has_threads {
+        if !has_threads() {
             let _ = self.adopt(offered);
         } else if self.holds_data {
             let _ = Blocking::Threads.run(move || cell.adopt(offered)).await;
@@ -209,6 +210,31 @@ impl ConfigCell {
                     tracing::warn!("{error}");
                 }
             });
+        }
+    }
+
+    /// Saves a newer configuration without using it yet, so that adopting it later needs no disk. A restart
+    /// begins with it. Does nothing if it cannot be adopted; [`Self::offer`] then logs the reason.
+    pub(crate) async fn stage(self: &Arc<Self>, offered: Published) {
+        let cell = self.clone();
+        let stage = move || {
+            let _adopting = cell.adopting.lock();
+            let current = cell.current();
+            if current.epoch.number < offered.epoch.number
+                && succession::check(&current, &offered).is_ok()
+                && (!cell.holds_data || cell.keep(&offered).is_ok())
+            {
+                *cell.staged.lock() = Some(offered);
+            }
+        };
+        if has_threads() { Blocking::Threads.run(stage).await } else { stage() }
+    }
+
+    /// Adopts the staged configuration, if there is one, because another process already uses it.
+    pub(crate) async fn adopt_staged(self: &Arc<Self>) {
+        let staged = self.staged.lock().take();
+        if let Some(staged) = staged {
+            self.offer(staged).await;
         }
     }
 
@@ -231,10 +257,21 @@ impl ConfigCell {
 
     fn keep(&self, document: &Published) -> Result<(), AdoptError> {
         let Some(folder) = &self.folder else { return Ok(()) };
-        let _saving = self.saving.lock();
+        let mut saved = self.saved.lock();
+        if *saved == Some(document.epoch) {
+            return Ok(());
+        }
+        *saved = None;
         config_store::keep(self.disk.as_ref(), folder, document.epoch.number, &document.encode())
-            .map_err(|source| AdoptError::Disk { path: folder.clone(), source })
+            .map_err(|source| AdoptError::Disk { path: folder.clone(), source })?;
+        *saved = Some(document.epoch);
+        Ok(())
     }
+}
+
+/// False in a simulation, which has one thread, and its disk in memory.
+fn has_threads() -> bool {
+    Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
 }
 
 impl std::fmt::Debug for ConfigCell {

@@ -99,3 +99,26 @@ fn what_was_kept_may_be_followed_by_anything_newer_only_until_it_was_confirmed()
     assert_eq!(confirmed.adopt(document(1, 1)).ok(), Some(false));
     assert!(confirmed.adopt(restored(2, 8)).is_err());
 }
+
+#[tokio::test]
+async fn a_staged_configuration_is_saved_first_and_adopted_without_the_disk() {
+    use tako_journal::fault::{Call, Fault, FaultDisk, MemDisk};
+    let (disk, folder) =
+        (Arc::new(FaultDisk::new(Arc::new(MemDisk::default()))), PathBuf::from("/etc"));
+    let cell = Arc::new(
+        ConfigCell::new(document(1, 1), disk.clone(), Some(folder.clone())).expect("kept"),
+    );
+    let on_disk = || newest_kept(&*disk, &folder).expect("a document").epoch;
+    for refused in [restored(2, 8), document(1, 9)] {
+        cell.stage(refused).await;
+        assert_eq!(on_disk(), cell.epoch());
+    }
+    cell.stage(document(2, 2)).await;
+    assert_eq!((cell.epoch().number, on_disk().number), (1, 2));
+    disk.fail_always(Call::Create, Fault::Error(io::ErrorKind::StorageFull));
+    cell.adopt_staged().await;
+    assert_eq!(cell.epoch().number, 2);
+    cell.stage(document(3, 3)).await;
+    cell.adopt_staged().await;
+    assert_eq!(cell.epoch().number, 2, "it is not on disk");
+}

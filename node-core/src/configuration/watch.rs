@@ -22,6 +22,9 @@ use super::{
 const EVERY: Duration = Duration::from_secs(3);
 /// The interval while the cluster sleeps. Requests wait then, and no node can tell of a change.
 const ASLEEP_EVERY: Duration = Duration::from_millis(500);
+/// Time between fetching a migration's next configuration and using it. All nodes save it meanwhile, because
+/// the coordinator tells them at once. Otherwise requests of the first would wait for the disks of the others.
+const STAGING: Duration = Duration::from_millis(120);
 
 /// Watches the source of configurations; see the module.
 pub struct ConfigWatcher {
@@ -144,6 +147,12 @@ impl ConfigWatcher {
             match self.fetch(Some(&cell.current())).await {
                 Ok(document) => {
                     self.said = None;
+                    let current = cell.current();
+                    let is_moving = current.migration.is_some() || document.migration.is_some();
+                    if is_moving && current.epoch.number + 1 == document.epoch.number {
+                        tokio::join!(cell.stage(document.clone()), tokio::time::sleep(STAGING));
+                        cell.adopt_staged().await;
+                    }
                     cell.offer(document).await;
                 }
                 Err(error) => self.say(&error),

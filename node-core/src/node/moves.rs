@@ -21,9 +21,9 @@ use super::Node;
 
 /// Views opened at the same time.
 const AT_ONCE: usize = 4;
-/// Longest pause after a view is opened. The pause is as long as the opening, so that requests get
+/// Longest pause after a view is opened. It is three times as long as the opening, so that requests get
 /// the processor. An opening that took longer mostly waited for the store.
-const REST_MAX: Duration = Duration::from_millis(20);
+const REST_MAX: Duration = Duration::from_millis(60);
 /// Interval at which the node checks if a step closed its folder.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Pause before a pass is repeated.
@@ -43,14 +43,15 @@ impl Node {
             let is_moving = documents.borrow_and_update().migration.is_some();
             self.replica.engine().snapshots().hold_compaction(is_moving);
             self.look_at_address(&mut address);
+            let pass = async {
+                let settled = self.settle(&mut said).await;
+                let merged = self.open_steps_of_returned(&mut named).await;
+                self.follow_its_folder().await && settled && merged
+            };
             let settled = tokio::select! {
-                            () = self.background.cancelled() => return,
-                            settled = async {
-                                let settled = self.settle(&mut said).await;
-                                let merged = self.open_steps_of_returned(&mut named).await;
-            self.follow_its_folder().await && settled && merged
-                            } => settled,
-                        };
+                () = self.background.cancelled() => return,
+                settled = pass => settled,
+            };
             tokio::select! {
                 () = self.background.cancelled() => return,
                 changed = documents.changed() => {
@@ -126,7 +127,7 @@ impl Node {
             .map(|p| async move {
                 let begun = Instant::now();
                 let entered = self.enter(p).await;
-                sleep(begun.elapsed().min(REST_MAX)).await;
+                sleep((3 * begun.elapsed()).min(REST_MAX)).await;
                 entered
             })
             .buffer_unordered(AT_ONCE)

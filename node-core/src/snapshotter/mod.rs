@@ -276,7 +276,9 @@ impl Snapshotter {
                 }
                 slot.stepping.store(true, Ordering::Relaxed);
                 let writer = self.snapshots.writer(p).await?;
-                slot.timing.lock().on_new_writer();
+                if writer.meta().step > StepNumber(0) {
+                    slot.timing.lock().on_new_writer();
+                }
                 held.insert(writer)
             }
         };

@@ -80,7 +80,7 @@ impl Scaler {
         let now = Instant::now();
         Self {
             wanted: load.nodes,
-            reason: "present size",
+            reason: "initial size",
             changed: now,
             last_request: now,
             was_asleep: load.asleep,

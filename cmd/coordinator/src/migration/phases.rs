@@ -200,9 +200,16 @@ impl MigrationState<'_> {
 
     fn join(&self, migration: &Migration) -> Next {
         let mut missing = Missing::default();
-        for (p, _, new) in self.moving(migration) {
+        for (p, old, new) in self.moving(migration) {
             let least = new.quorum.w.max(new.quorum.r);
-            let why_not = |node: &NodeId| self.not_ready(node, p, StepNumber(0));
+            // Writes to both sets would wait for views that still open, and compete with them.
+            let has_step = |node: &NodeId| self.row(node, p).is_some_and(|(_, row)| row.step.0 > 0);
+            let waits_for_views = self.patient && old.nodes.iter().any(has_step);
+            let why_not = |node: &NodeId| {
+                let opens =
+                    (waits_for_views && !has_step(node)).then_some("has not opened its partitions");
+                self.not_ready(node, p, StepNumber(0)).or(opens)
+            };
             missing.check(&new, self.needed(&new, least), why_not);
         }
         if missing.0.is_empty() {

@@ -54,9 +54,20 @@ pub fn is_foreign(standing: &Standing, cluster: Option<ClusterId>) -> bool {
 const STANDING_MAX: Duration = Duration::from_secs(10);
 /// Nodes give each other as much time for gossip.
 const WITNESS_DEADLINE: Duration = Duration::from_secs(1);
+/// An announcement needs no answer, so a frozen node delays it only this long.
+const ANNOUNCE_MAX: Duration = Duration::from_millis(50);
 /// Longest pause after a step. The pause leaves the processors to requests, for three times as long
 /// as the step took. A longer step mostly waited for the store, and kept no processor busy.
 const REST_MAX: Duration = Duration::from_millis(75);
+
+/// How much of the nodes' time forced steps take.
+#[derive(Clone, Copy)]
+pub(crate) enum Pace {
+    /// Requests come first.
+    Gentle,
+    /// A node is away, so a copy is missing until the steps are complete.
+    Urgent,
+}
 
 /// Access to the nodes, for a coordinator or a command.
 pub struct Nodes {
@@ -97,6 +108,17 @@ impl Nodes {
             }
         });
         join_all(all).await.into_iter().flatten().collect()
+    }
+
+    /// Makes all nodes fetch a new configuration now. Any call with its number does that.
+    pub(crate) async fn announce(&self, document: &Published) {
+        let all = addresses(document).into_values().map(async |address| {
+            self.peers
+                .get(&address)
+                .call(document.epoch.number, CALL_DEADLINE, Request::Health)
+                .await
+        });
+        let _answers = timeout(ANNOUNCE_MAX, join_all(all)).await;
     }
 
     /// Asks every node for its state, and for the nodes that it hears.
@@ -153,8 +175,21 @@ impl Nodes {
     /// the snapshot over. If nodes hang, the call lasts for as many deadlines as there are
     /// partitions. A caller that cannot wait drops the future.
     pub async fn steps(&self, document: &Published, steps: BTreeMap<PartitionId, Vec<NodeId>>) {
+        self.steps_at(Pace::Gentle, document, steps).await;
+    }
+
+    /// [`Self::steps`] at the given pace.
+    pub(crate) async fn steps_at(
+        &self,
+        pace: Pace,
+        document: &Published,
+        steps: BTreeMap<PartitionId, Vec<NodeId>>,
+    ) {
         let number = document.epoch.number;
-        let at_once = at_once(&steps);
+        let (at_once, rest_max) = match pace {
+            Pace::Gentle => (at_once(&steps).min(fewest_sets(document)), REST_MAX),
+            Pace::Urgent => (2 * at_once(&steps), Duration::ZERO),
+        };
         stream::iter(steps)
             .for_each_concurrent(at_once, async |(partition, by)| {
                 let begun = Instant::now();
@@ -169,7 +204,7 @@ impl Nodes {
                         }
                     }
                 }
-                sleep((3 * begun.elapsed()).min(REST_MAX)).await;
+                sleep((3 * begun.elapsed()).min(rest_max)).await;
             })
             .await;
     }
@@ -182,6 +217,16 @@ fn at_once(steps: &BTreeMap<PartitionId, Vec<NodeId>>) -> usize {
     let nodes: BTreeSet<&NodeId> = steps.values().flatten().collect();
     let replicas = steps.values().map(Vec::len).max().unwrap_or(0);
     (nodes.len() / replicas.max(1)).max(1)
+}
+
+/// Number of replica sets that fit into the smaller deployment of a migration. Its nodes open every step, too.
+fn fewest_sets(document: &Published) -> usize {
+    let other = document.migration.as_ref().map(|migration| &migration.other);
+    let sets = |name: &String| {
+        let replicas = document.set_in(name, PartitionId(0))?.nodes.len();
+        document.config.deployments.get(name)?.nodes().count().checked_div(replicas)
+    };
+    other.into_iter().chain([&document.config.active]).filter_map(sets).min().unwrap_or(1).max(1)
 }
 
 /// The RPC addresses of the nodes of both deployments.

@@ -16,6 +16,7 @@ use crate::{
     migration::{
         order::{Order, order},
         phases::{MigrationState, Next, next},
+        standings::Pace,
     },
 };
 
@@ -95,8 +96,9 @@ impl Publisher {
             Next::Wait(reasons) => progress(reasons),
             Next::Steps(steps) => {
                 progress(vec![format!("a step of {} partitions", steps.len())]);
+                let pace = if self.away.is_empty() { Pace::Gentle } else { Pace::Urgent };
                 // The next round asks again for steps that were not complete in time.
-                let _in_time = timeout(STEPS_MAX, self.nodes.steps(document, steps)).await;
+                let _in_time = timeout(STEPS_MAX, self.nodes.steps_at(pace, document, steps)).await;
             }
             Next::Publish(config, migration) => {
                 progress(Vec::new());
