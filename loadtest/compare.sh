@@ -6,21 +6,22 @@
 # is faster; the lowest and the highest round are in brackets. Ports and folders are free ones of the system.
 # At its end, the script stops all servers and removes their data.
 #
-#   loadtest/compare.sh [set|get|pipeline|synced]…     default: all four
+#   loadtest/compare.sh [set|get|pipeline|proxy|synced]…     default: all
 #
 # ROUNDS=N        number of rounds (default: 3)
 # SECONDS_EACH=N  seconds for each server in each round (default: 4)
 #
-# TAKO=PROGRAM, COMPARE=PROGRAM and LEAST=PROGRAM replace the programs that are otherwise built here. Needs
-# curl and python3.
+# TAKO=PROGRAM, COMPARE=PROGRAM, LEAST=PROGRAM and RELAY=PROGRAM replace the programs that are otherwise built
+# here. Needs curl and python3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-loads=" ${*:-set get pipeline synced} "
+loads=" ${*:-set get pipeline proxy synced} "
 tako=${TAKO:-target/release/tako} compare=${COMPARE:-target/release/examples/compare}
-least=${LEAST:-target/release/examples/least}
+least=${LEAST:-target/release/examples/least} relay=${RELAY:-target/release/examples/relay}
 [[ -n ${TAKO:-} ]] || cargo build --quiet --release --package tako
 [[ -n ${COMPARE:-} ]] || cargo build --quiet --release --package tako-loadtest --example compare
 [[ -n ${LEAST:-} ]] || cargo build --quiet --release --package tako-loadtest --example least
+[[ -n ${RELAY:-} ]] || cargo build --quiet --release --package tako-loadtest --example relay
 
 folder=$(mktemp -d)
 pids=()
@@ -30,9 +31,9 @@ stop() {
     pids=()
 }
 trap 'stop; rm -rf "$folder"' EXIT
-read -r http rpc cached memcached redis etcd etcd_peer least_port < <(python3 -c '
+read -r http rpc cached memcached redis etcd etcd_peer least_port proxy relay_port < <(python3 -c '
 import socket
-held = [socket.create_server(("127.0.0.1", 0)) for _ in range(8)]
+held = [socket.create_server(("127.0.0.1", 0)) for _ in range(10)]
 print(*(one.getsockname()[1] for one in held))')
 
 await() { # NAME PORT
@@ -114,6 +115,11 @@ unset 'servers[-1]'
 start_etcd
 load get 'get' get
 load pipeline 'get, 16 in a pipeline' get --depth 16
+start proxy "$proxy" "$tako" proxy --config "$folder/os.yaml" --var "$folder/proxy" --port "$proxy"
+start relay "$relay_port" "$relay" "127.0.0.1:$relay_port" "127.0.0.1:$http"
+servers=("proxy=http://127.0.0.1:$proxy" "node=http://127.0.0.1:$http" "minimal relay=http://127.0.0.1:$relay_port")
+load proxy 'get over HTTP, through a proxy' get
+load proxy 'set over HTTP, through a proxy' set
 stop
 start_tako fsync
 start_redis always

@@ -8,6 +8,7 @@
 mod protocol;
 
 use std::{
+    hash::{BuildHasher as _, RandomState},
     io::Write as _,
     str::FromStr,
     sync::Arc,
@@ -63,6 +64,12 @@ enum What {
     Delete,
     /// List the 50 keys after a key; the servers must speak HTTP, or be loadtest/rocksdb.cc
     Scan,
+    /// Set every key once, and measure nothing
+    SetAll,
+    /// Get and verify every key once, and measure nothing
+    GetAll,
+    /// Delete every key once, and measure nothing
+    DeleteAll,
 }
 
 #[derive(Clone)]
@@ -117,22 +124,28 @@ fn turn(args: &Args, protocol: Protocol, client: usize, first: usize) -> protoco
             What::Delete => args.own_number(client, first + n * 7919),
             _ => args.number(first + n * 7919),
         };
-        let (key, value) = (key(number), value(number, args.value_bytes));
-        match args.what {
-            What::Get => protocol.get(&mut turn, &key, &value),
-            What::Miss => protocol.miss(&mut turn, &format!("{key}-not")),
-            What::Set => protocol.set(&mut turn, &key, &value),
-            What::Delete => {
-                protocol.delete(&mut turn, &key);
-                protocol.set(&mut turn, &key, &value);
-            }
-            What::Scan => {
-                let behind = number + 1..args.keys.min(number + 1 + SCANNED);
-                protocol.scan(&mut turn, &key, behind.map(self::key).collect(), args.value_bytes);
-            }
-        }
+        add(&mut turn, args, protocol, number);
     }
     turn
+}
+
+/// Adds the request for one key.
+fn add(turn: &mut protocol::Turn, args: &Args, protocol: Protocol, number: usize) {
+    let (key, value) = (key(number), || value(number, args.value_bytes));
+    match args.what {
+        What::Get | What::GetAll => protocol.get(turn, &key, &value()),
+        What::DeleteAll => protocol.delete(turn, &key),
+        What::Miss => protocol.miss(turn, &format!("{key}-not")),
+        What::Set | What::SetAll => protocol.set(turn, &key, &value()),
+        What::Delete => {
+            protocol.delete(turn, &key);
+            protocol.set(turn, &key, &value());
+        }
+        What::Scan => {
+            let behind = number + 1..args.keys.min(number + 1 + SCANNED);
+            protocol.scan(turn, &key, behind.map(self::key).collect(), args.value_bytes);
+        }
+    }
 }
 
 impl Args {
@@ -154,29 +167,29 @@ impl Args {
     }
 }
 
-/// Pseudo-random number for the nth request of a client; the same in every run.
-fn scattered(client: usize, n: usize) -> usize {
-    let mut mixed = (client as u64) << 40 ^ n as u64;
+/// Pseudo-random number for the nth request of a client.
+fn scattered(seed: u64, n: usize) -> usize {
+    let mut mixed = seed ^ n as u64;
     for factor in [0xbf58_476d_1ce4_e5b9, 0x94d0_49bb_1331_11eb] {
         mixed = (mixed ^ mixed >> 30).wrapping_add(0x9e37_79b9_7f4a_7c15).wrapping_mul(factor);
     }
     (mixed >> 32) as usize
 }
 
-/// Writes all keys, so that every get finds one.
-async fn fill(args: &Args, server: &Server) -> anyhow::Result<()> {
+/// Sends one request for every key.
+async fn each_key(args: &Args, server: &Server) -> anyhow::Result<()> {
     const CLIENTS: usize = 16;
     const AT_ONCE: usize = 64;
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
         let mut connection = Client::connect(&server.address).await?;
-        let (protocol, bytes) = (server.protocol, args.value_bytes);
+        let (protocol, args) = (server.protocol, args.clone());
         let mut numbers = (client..args.keys).step_by(CLIENTS).peekable();
         clients.spawn(async move {
             while numbers.peek().is_some() {
                 let mut turn = protocol::Turn::default();
                 for number in numbers.by_ref().take(AT_ONCE) {
-                    protocol.set(&mut turn, &key(number), &value(number, bytes));
+                    add(&mut turn, &args, protocol, number);
                 }
                 connection.exchange(&turn).await?;
             }
@@ -203,13 +216,14 @@ async fn load(args: &Args, server: &Server) -> anyhow::Result<(f64, Histogram<u6
         let turns: Vec<_> = (0..64).map(turn).collect();
         let mut connection = Client::connect(&server.address).await?;
         let (args, protocol) = (shared.clone(), server.protocol);
+        // With the keys of the round before, a round would measure only caches.
+        let seed = RandomState::new().hash_one(client);
         clients.spawn(async move {
             let mut took = Histogram::<u64>::new_with_bounds(1, MICROS_MAX, 3)?;
             let mut at = 0;
             while Instant::now() < until {
-                let new = args
-                    .all_keys
-                    .then(|| self::turn(&args, protocol, client, scattered(client, at)));
+                let new =
+                    args.all_keys.then(|| self::turn(&args, protocol, client, scattered(seed, at)));
                 let sent = Instant::now();
                 connection.exchange(new.as_ref().unwrap_or(&turns[at % turns.len()])).await?;
                 took.saturating_record(u64::try_from(sent.elapsed().as_micros())?);
@@ -257,8 +271,16 @@ async fn main() -> anyhow::Result<()> {
     if args.what == What::Scan && !args.servers.iter().all(scans) {
         bail!("scans work only over HTTP, and with rocksdb.cc");
     }
+    if matches!(args.what, What::SetAll | What::GetAll | What::DeleteAll) {
+        for server in &args.servers {
+            each_key(&args, server).await.with_context(|| server.name.clone())?;
+        }
+        return Ok(());
+    }
     for server in args.servers.iter().filter(|_| !args.filled) {
-        fill(&args, server).await.with_context(|| format!("filling {}", server.name))?;
+        each_key(&Args { what: What::SetAll, ..args.clone() }, server)
+            .await
+            .with_context(|| format!("filling {}", server.name))?;
     }
     let mut all: Vec<Rounds> = args.servers.iter().map(|_| Rounds::default()).collect();
     for round in 1..=args.rounds {
