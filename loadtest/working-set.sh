@@ -6,8 +6,11 @@
 # median of the rounds, with the lowest and the highest round in brackets.
 #
 #   loadtest/working-set.sh [KEYS]…        default: 10000 1000000
+#   loadtest/working-set.sh --matrix       data of 0.5, 2 and 10 times MEMORY (default: 64), in values of
+#                                          100 bytes, 1 KiB and 16 KiB
 #
 # VALUE_BYTES=N   size of a value (default: 100)
+# LOADS=PATTERN   only these loads, such as 'get*'
 # ROUNDS=N        number of rounds (default: 3)
 # SECONDS_EACH=N  seconds for each server in each round (default: 4)
 # MEMORY=MIB      memory that the node plans with (default: the machine's). With less, its caches are smaller.
@@ -24,6 +27,16 @@ command -v redis-server > /dev/null || {
     echo 'working-set: redis-server is missing: install redis' >&2
     exit 1
 }
+
+if [[ ${1:-} == --matrix ]]; then
+    export MEMORY=${MEMORY:-64} TAKO=$tako COMPARE=$compare
+    for bytes in 100 1024 16384; do
+        # A key has 12 bytes.
+        keys=$((MEMORY * 1024 * 1024 / (bytes + 12)))
+        VALUE_BYTES=$bytes loadtest/working-set.sh $((keys / 2)) $((keys * 2)) $((keys * 10))
+    done
+    exit
+fi
 
 folder=$(mktemp -d)
 pids=()
@@ -52,6 +65,17 @@ durability: os
 deployments: {d: {hash: {buckets_per_key: 1}, buckets: {b1: {n1: {host: 127.0.0.1, http_port: $http, memcached_port: $cached, rpc_port: $rpc}}}}}
 END
 
+# Waits for the end of compactions, at most five minutes: until the servers use a tenth of a core at most.
+await_rest() {
+    local before=-100 now pid
+    for _ in $(seq 300); do
+        now=$(for pid in "${pids[@]}"; do cat "/proc/$pid/stat"; done | awk '{ sum += $14 + $15 } END { print sum }')
+        ((now - before > 10)) || return 0
+        before=$now
+        sleep 1
+    done
+}
+
 (($# > 0)) || set -- 10000 1000000
 for keys in "$@"; do
     "$tako" node --id n1 --config "$folder/node.yaml" --var "$folder/$keys" --memory "${memory}MiB" \
@@ -70,16 +94,35 @@ for keys in "$@"; do
         curl -sf "http://127.0.0.1:$http/readyz" > /dev/null && break
         sleep 0.1
     done
-    filled=()
-    for what in get 'get --zipf' miss set delete scan; do
+    data=(--keys "$keys" --value-bytes "${VALUE_BYTES:-100}")
+    "$compare" set-all "${data[@]}" "${servers[0]}" "${servers[@]:2}"
+    # Reads must come from snapshots, and steps must not slow the peers down.
+    for _ in $(seq 300); do
+        [[ $(curl -sf "http://127.0.0.1:$http/metrics") == *$'\ntako_uncovered_records 0\n'* ]] && break
+        sleep 1
+    done
+    # A last step shows the compactions.
+    sleep 15
+    for what in get 'get --zipf' miss scan 'get from disk' set delete; do
+        # shellcheck disable=SC2053  # a pattern
+        [[ $what == ${LOADS:-*} ]] || continue
         beside=("${servers[@]}")
         # Scans need keys in order, which memcached's protocol and redis do not have.
         [[ $what != scan ]] || beside=("${servers[1]}" "${servers[@]:3}")
+        [[ $what == delete ]] || await_rest
+        files=("$folder/$keys"* -name '*.sst')
+        # The system caches the files of both engines alike: all of them, or at first none. Some may vanish.
+        if [[ $what == 'get from disk' ]]; then
+            beside=("${servers[0]}" "${servers[@]:3}")
+            sync
+            find "${files[@]}" -exec dd iflag=nocache count=0 status=none if={} ';' 2> /dev/null || true
+        else
+            find "${files[@]}" -exec cat {} + > /dev/null 2>&1 || true
+        fi
         printf '\n%s, %s keys, values of %s bytes\n\n' "$what" "$keys" "${VALUE_BYTES:-100}"
         # shellcheck disable=SC2086  # a load and its option
-        "$compare" $what --all-keys --keys "$keys" --value-bytes "${VALUE_BYTES:-100}" \
-            --rounds "${ROUNDS:-3}" --seconds "${SECONDS_EACH:-4}" "${filled[@]}" "${beside[@]}"
-        filled=(--filled)
+        "$compare" ${what% from disk} --all-keys --filled "${data[@]}" \
+            --rounds "${ROUNDS:-3}" --seconds "${SECONDS_EACH:-4}" "${beside[@]}"
     done
     printf '\nMemory of the node: %s MiB; on its disk: %s MiB\n' \
         "$(($(awk '/VmRSS/ {print $2}' "/proc/$node/status") / 1024))" \

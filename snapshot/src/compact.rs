@@ -6,9 +6,12 @@
 //! So this module merges all tables into one as soon as the newer ones hold as many rows as the oldest run.
 //! This bounds the room that lost values take, and rewrites each row about twice in its life.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use slatedb::{
@@ -33,6 +36,9 @@ use crate::{
 /// Smaller snapshots are compacted only when they have many tables. Storing a MiB costs less than the
 /// requests of a compaction.
 const ROOM_MIN: u64 = 1 << 20;
+/// Bytes that a compaction merges in a microsecond, roughly.
+const BYTES_PER_MICRO: u64 = 50;
+const POLL_MIN: Duration = Duration::from_millis(100);
 
 /// The tables that a compaction merges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +83,21 @@ pub(crate) async fn is_outgrown(
     Ok(0 <= rows)
 }
 
+/// About the time that a merge takes. A compaction waits for three polls besides its work, and all other
+/// partitions wait for it. With longer intervals, tables pile up under load, and each read must ask them all.
+fn poll_interval(manifest: &VersionedManifest, merge: Merge) -> Duration {
+    let bytes: u64 = match merge {
+        Merge::Alike => manifest.l0().iter().map(|view| view.estimate_size()).sum(),
+        Merge::All => manifest.all_sst_views().map(|view| view.estimate_size()).sum(),
+    };
+    // So few new bytes come slowly, and are not worth more requests.
+    if bytes < ROOM_MIN {
+        Duration::MAX
+    } else {
+        Duration::from_micros(bytes / BYTES_PER_MICRO).max(POLL_MIN)
+    }
+}
+
 /// Runs SlateDB's compactor until it has nothing to do. Returns `true` if it got that far.
 pub(crate) async fn run(
     shared: &Shared,
@@ -84,16 +105,18 @@ pub(crate) async fn run(
     stop: &CancellationToken,
     last_tick_millis: i64,
     merge: Merge,
+    manifest: &VersionedManifest,
 ) -> Result<bool, SnapshotError> {
     let Some(Ok(_turn)) = stop.run_until_cancelled(shared.compacting.acquire()).await else {
         return Ok(false);
     };
+    let poll = poll_interval(manifest, merge).min(shared.options.compaction_poll);
     let idle = Arc::new(Notify::new());
     // Reads through this store wait while compaction is paused, also those of a running compaction.
     let store = shared.hold.over(shared.object_store());
     let clock = StoreClock::after_millis(shared.wall.clone(), last_tick_millis);
     let compactor = CompactorBuilder::new(shared.db_path(partition), store)
-        .with_options(settings::compactor(&shared.options))
+        .with_options(settings::compactor(&shared.options, poll))
         .with_merge_operator(shared.merge.clone())
         .with_filter_policies(filter::policies())
         .with_system_clock(clock)

@@ -29,7 +29,8 @@ use tracing::warn;
 
 use fetch::Cold;
 pub(crate) use fetch::Wanted;
-use file::{Part, TableFile};
+use file::Part;
+pub(crate) use file::TableFile;
 use store::LocalFirst;
 use upload::CopiedUpload;
 
@@ -175,7 +176,8 @@ impl Copies {
         self.failures.load(Ordering::Relaxed)
     }
 
-    fn file(&self, table: &str) -> Option<Arc<TableFile>> {
+    /// The local file of a table, if there is one.
+    pub(crate) fn file(&self, table: &str) -> Option<Arc<TableFile>> {
         self.files.read().get(table).cloned()
     }
 

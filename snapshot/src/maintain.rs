@@ -34,8 +34,10 @@ use crate::{
 /// Pause after a failed garbage collection, unless the usual interval is shorter.
 const COLLECT_AGAIN_AFTER: Duration = Duration::from_secs(300);
 /// Minimum time between two checks of the room that lost values take. Also the minimum time between two steps
-/// that a partition without writes needs.
+/// that garbage collection needs.
 const LOOK_EVERY: Duration = Duration::from_secs(120);
+/// Time without a step after which an empty one shows a compaction. Until then, reads ask all the old tables.
+const SHOW_AFTER: Duration = Duration::from_secs(15);
 
 /// Maintenance that is due in a partition without new writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +109,9 @@ impl Maintenance {
             || (looks && compact::is_large(&db.manifest()))
         {
             Rest::Maintenance
-        } else if (self.is_unshown || is_garbage_due) && self.stepped_at.elapsed() >= LOOK_EVERY {
+        } else if (self.is_unshown && self.stepped_at.elapsed() >= SHOW_AFTER)
+            || (is_garbage_due && self.stepped_at.elapsed() >= LOOK_EVERY)
+        {
             Rest::Step
         } else {
             Rest::Nothing
@@ -268,7 +272,7 @@ async fn run_compaction(
         false if has_many => Merge::Alike,
         false => return Ok(false),
     };
-    compact::run(shared, partition, stop, floor_millis(manifest), merge).await
+    compact::run(shared, partition, stop, floor_millis(manifest), merge, manifest).await
 }
 
 async fn run_collection(

@@ -132,9 +132,15 @@ impl PartitionReader {
                     Err(error) => tracing::debug!(%error, "SlateDB is asked for a record"),
                 }
             }
-            Ok(db.get_with_options(key, &ReadOptions::default()).await?)
+            Ok(Box::pin(db.get_with_options(key, &ReadOptions::default())).await?)
         })
         .await
+    }
+
+    /// [`Self::get`], if that needs neither the store nor the disk. The inner `None` means that there is no record.
+    #[must_use]
+    pub fn get_at_once(&self, key: &Bytes) -> Option<Option<Bytes>> {
+        self.tables.as_ref()?.get_at_once(&self.shared, key)
     }
 
     /// True if the filters in memory prove that a key is absent; `false` proves nothing. Sends nothing to the

@@ -82,15 +82,15 @@ pub(crate) fn reader() -> DbReaderOptions {
     }
 }
 
-pub(crate) fn compactor(options: &SnapshotOptions) -> CompactorOptions {
+pub(crate) fn compactor(options: &SnapshotOptions, poll: Duration) -> CompactorOptions {
     let scheduler = SizeTieredCompactionSchedulerOptions {
         min_compaction_sources: COMPACTION_SOURCES_MIN,
         max_compaction_sources: COMPACTION_SOURCES_MAX,
         ..SizeTieredCompactionSchedulerOptions::default()
     };
     CompactorOptions {
-        poll_interval: options.compaction_poll,
-        commit_compacted_interval: options.compaction_poll,
+        poll_interval: poll,
+        commit_compacted_interval: poll,
         manifest_update_timeout: options.step_deadline,
         max_concurrent_compactions: 1,
         scheduler_options: HashMap::from(scheduler),
@@ -100,7 +100,7 @@ pub(crate) fn compactor(options: &SnapshotOptions) -> CompactorOptions {
         worker: Some(CompactionWorkerOptions {
             max_concurrent_compactions: 1,
             max_subcompactions: 1,
-            compactions_poll_interval: options.compaction_poll,
+            compactions_poll_interval: poll,
             max_fetch_tasks: COMPACTION_FETCHES,
             bytes_to_fetch: COMPACTION_READ_BYTES,
             min_filter_keys: MIN_FILTER_KEYS,

@@ -65,7 +65,7 @@ pub struct SnapshotOptions {
     pub collect_interval: Duration,
     /// Deadline of a step, and of opening a writer.
     pub step_deadline: Duration,
-    /// Interval at which a running compaction checks for progress. Each check costs a few GETs.
+    /// Longest interval at which a running compaction checks for progress. Each check costs a few GETs.
     pub compaction_poll: Duration,
     /// How long `maintain` waits for the work that it started; the work then continues in the background. The
     /// default is zero, so that neither the step's caller nor the next step waits for a compaction.

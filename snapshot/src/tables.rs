@@ -4,10 +4,12 @@
 //! builds iterators over all tables. If a read fails here, the caller asks SlateDB. Reasons:
 //! docs/decisions/0016.
 
+mod block;
 mod range;
 
 use std::{
     collections::{HashMap, HashSet},
+    ops::Range,
     sync::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering},
@@ -31,6 +33,7 @@ use tokio::sync::OnceCell;
 
 use crate::{
     SnapshotError,
+    copies::TableFile,
     merge::RecordMerge,
     pinned::Pinned,
     snapshots::{Shared, bounded},
@@ -39,7 +42,9 @@ use crate::{
 /// Number of tables whose filters and indexes are loaded at once.
 const LOADS_MAX: usize = 8;
 /// Memory that an index takes for each block, besides the block's first key.
-const BLOCK_BYTES: usize = 32;
+const BLOCK_BYTES: usize = 36;
+/// Longest block that [`Tables::get_at_once`] reads.
+const AT_ONCE_BYTES_MAX: u64 = 64 << 10;
 
 /// The tables of one state of a partition.
 pub(crate) struct Tables {
@@ -57,6 +62,8 @@ pub(crate) struct KnownTables {
 }
 
 struct Table {
+    /// The name of its local copy.
+    name: String,
     file: SstFile,
     guide: OnceCell<Guide>,
 }
@@ -65,6 +72,8 @@ struct Table {
 struct Guide {
     filter: Option<BloomFilter>,
     index: SstIndex,
+    /// The [`prefix`] of each block's first key. A search reads far less memory here than in the index.
+    prefixes: Box<[u32]>,
     _room: Room,
 }
 
@@ -121,7 +130,7 @@ impl Tables {
             }
             let home = homes.get(&view.sst.id).copied().unwrap_or(own.as_ref());
             let file = reader(home).open_with_handle(view.sst.clone()).ok()?;
-            Some(Arc::new(Table { file, guide: OnceCell::new() }))
+            Some(Arc::new(Table { name: file.id().to_string(), file, guide: OnceCell::new() }))
         };
         let newest = manifest.l0().iter().map(|view| Some(vec![table(view)?]));
         let runs =
@@ -157,10 +166,36 @@ impl Tables {
     /// True if the filters in memory prove that a key is absent. `false` also if a filter is not loaded.
     pub(crate) fn rule_out(&self, key: &Bytes) -> bool {
         let query = FilterQuery::point(key.clone());
+        // The oldest level has the most keys.
         self.levels
             .iter()
+            .rev()
             .flat_map(|level| within(level, key))
             .all(|table| table.guide.get().is_some_and(|guide| !guide.may_hold(&query)))
+    }
+
+    /// [`Self::get`] without waiting. `None` unless this process or the system has all that it needs in memory.
+    pub(crate) fn get_at_once(&self, shared: &Shared, key: &Bytes) -> Option<Option<Bytes>> {
+        let query = FilterQuery::point(key.clone());
+        let mut record = None;
+        for table in self.levels.iter().flat_map(|level| within(level, key)) {
+            let guide = table.guide.get()?;
+            if !guide.may_hold(&query) {
+                continue;
+            }
+            for block in guide.blocks_of(key) {
+                let (copy, range) = table.on_disk(shared, guide, block)?;
+                if AT_ONCE_BYTES_MAX < range.end - range.start {
+                    return None;
+                }
+                let stored = copy.read_at_once(range)?;
+                let values = block::values(&stored, table.file.info().compression_codec, key)?;
+                if add_older(&shared.merge, key, &mut record, values).ok()? {
+                    return Some(record);
+                }
+            }
+        }
+        Some(record)
     }
 
     /// The merged record under a key.
@@ -186,16 +221,9 @@ impl Tables {
                 if !guide.may_hold(&query) {
                     continue;
                 }
-                for value in table.values(guide, key).await? {
-                    match value {
-                        ValueDeletable::Merge(value) => {
-                            newer = Some(merged(&shared.merge, key, value, newer)?);
-                        }
-                        ValueDeletable::Value(value) => {
-                            return merged(&shared.merge, key, value, newer).map(Some);
-                        }
-                        ValueDeletable::Tombstone => return Ok(newer),
-                    }
+                let values = table.values(shared, guide, key).await?;
+                if add_older(&shared.merge, key, &mut newer, values)? {
+                    return Ok(newer);
                 }
             }
         }
@@ -210,6 +238,9 @@ impl Tables {
             if !table.guide.initialized() {
                 loads.push(table.guide(shared, db));
             }
+        }
+        if loads.is_empty() {
+            return Ok(());
         }
         futures::stream::iter(loads)
             .buffer_unordered(LOADS_MAX)
@@ -249,6 +280,30 @@ fn within<'a>(level: &'a [Arc<Table>], key: &'a Bytes) -> impl Iterator<Item = &
     level[begin..end].iter()
 }
 
+/// Merges older values into `record`. Returns true if it is complete, so that still older ones do not matter.
+fn add_older(
+    merge: &RecordMerge,
+    key: &Bytes,
+    record: &mut Option<Bytes>,
+    values: Vec<ValueDeletable>,
+) -> Result<bool, SnapshotError> {
+    for value in values {
+        let is_last = !matches!(value, ValueDeletable::Merge(_));
+        if let ValueDeletable::Merge(value) | ValueDeletable::Value(value) = value {
+            *record = Some(merged(merge, key, value, record.take())?);
+        }
+        if is_last {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The first bytes of a key as a number, which is never smaller for a greater key. A record's hash is there.
+fn prefix(key: &[u8]) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
+}
+
 fn merged(
     merge: &RecordMerge,
     key: &Bytes,
@@ -273,7 +328,7 @@ impl Table {
     }
 
     async fn guide(&self, shared: &Shared, db: &DbReader) -> Result<&Guide, SnapshotError> {
-        self.guide.get_or_try_init(|| self.load(shared, db)).await
+        self.guide.get_or_try_init(|| Box::pin(self.load(shared, db))).await
     }
 
     /// Reads filter and index through the block cache, so that the next start also finds them there.
@@ -300,28 +355,76 @@ impl Table {
         // The index is compressed in the table, so it takes more memory than `info.index_len`.
         let index_bytes: usize = index.iter().map(|(_, key)| key.len() + BLOCK_BYTES).sum();
         room.grow_to(usize::try_from(info.filter_len).unwrap_or(usize::MAX) + index_bytes);
-        Ok(Guide { filter, index, _room: room })
+        let prefixes = index.iter().map(|(_, first)| prefix(first)).collect();
+        Ok(Guide { filter, index, prefixes, _room: room })
     }
 
     /// The key's values in this table, newest first.
     async fn values(
         &self,
+        shared: &Shared,
         guide: &Guide,
         key: &Bytes,
     ) -> Result<Vec<ValueDeletable>, SnapshotError> {
-        let end = guide.index.partition_point(|first| first <= key);
-        // The previous block may end with values of the key with which this block begins.
-        let begin = guide.index.partition_point(|first| first < key).saturating_sub(1);
         let mut values = Vec::new();
-        for block in begin..end {
-            let rows = self.file.read_block(block).await?;
+        for block in guide.blocks_of(key) {
+            if let Some(found) = self.values_on_disk(shared, guide, block, key).await {
+                values.extend(found);
+                continue;
+            }
+            // Boxed, so that reads from the disk need no room for it.
+            let rows = Box::pin(self.file.read_block(block)).await?;
             values.extend(rows.into_iter().filter(|row| row.key == key).map(|row| row.value));
         }
         Ok(values)
     }
+
+    /// The key's values in one block of the local copy; `None` if that cannot answer. The block does not enter
+    /// the cache: the system keeps it in memory, and the caller keeps the record.
+    async fn values_on_disk(
+        &self,
+        shared: &Shared,
+        guide: &Guide,
+        block: usize,
+        key: &[u8],
+    ) -> Option<Vec<ValueDeletable>> {
+        let (copy, range) = self.on_disk(shared, guide, block)?;
+        block::values(&copy.read(range).await.ok()?, self.file.info().compression_codec, key)
+    }
+
+    /// The local copy, and the place of a block in it.
+    fn on_disk(
+        &self,
+        shared: &Shared,
+        guide: &Guide,
+        block: usize,
+    ) -> Option<(Arc<TableFile>, Range<u64>)> {
+        let copy = shared.copies.file(&self.name).filter(|copy| copy.format == block::FORMAT)?;
+        let info = self.file.info();
+        let end = match guide.index.get(block + 1) {
+            Some((next, _)) => next,
+            None if 0 < info.filter_len => info.filter_offset,
+            None => info.index_offset,
+        };
+        Some((copy, guide.index.get(block)?.0..end))
+    }
 }
 
 impl Guide {
+    /// The blocks that may hold a key.
+    fn blocks_of(&self, key: &[u8]) -> Range<usize> {
+        let first = |block| self.index.get(block).map_or(&[][..], |(_, first)| first);
+        let own = prefix(key);
+        let below = self.prefixes.partition_point(|other| *other < own);
+        let (mut end, mut above) = (below, self.prefixes.partition_point(|other| *other <= own));
+        while end < above {
+            let middle = end.midpoint(above);
+            if first(middle) <= key { end = middle + 1 } else { above = middle }
+        }
+        // The previous block may end with values of the key with which this block begins.
+        (0..end).rfind(|block| *block < below || first(*block) < key).unwrap_or(0)..end
+    }
+
     fn may_hold(&self, query: &FilterQuery) -> bool {
         self.filter.as_ref().is_none_or(|filter| filter.might_match(query))
     }
@@ -373,3 +476,6 @@ fn bloom_filter(entry: &CachedEntry) -> Option<BloomFilter> {
     };
     Some(BloomFilter::decode(&data, true, None))
 }
+
+#[cfg(test)]
+mod tests;

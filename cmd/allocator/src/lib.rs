@@ -8,3 +8,14 @@
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// mimalloc's option `purge_delay`, in milliseconds. Its Rust interface has no name for it.
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+
+/// Keeps freed memory for a moment before it goes back to the system. With mimalloc's 10 ms, each commit and step
+/// faults its buffers in again. Call this before the first thread starts. `MIMALLOC_PURGE_DELAY` overrides it.
+#[allow(unsafe_code, reason = "options are set through mimalloc's C interface")]
+pub fn delay_purges() {
+    // SAFETY: the call stores a number in a static table, and checks the option's range itself.
+    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 500) }
+}

@@ -39,7 +39,6 @@ use std::{
 };
 
 use clap::Parser as _;
-use tako_allocator as _;
 use tako_gateway::EventLog;
 
 use crate::{
@@ -48,6 +47,7 @@ use crate::{
 };
 
 fn main() -> ExitCode {
+    tako_allocator::delay_purges();
     if let Some(code) = sql_worker::run_if_asked() {
         return code;
     }

@@ -40,7 +40,8 @@ impl Engine {
         let partition = self.partition(p);
         let (view, held, installs, cached) = {
             let inner = partition.lock();
-            if let Some(vote) = self.look_in_memory(&inner, key) {
+            let may_hold = |reader: &PartitionReader| !reader.rules_out(key.as_bytes());
+            if let Some(vote) = self.look_in_memory(&inner, key, may_hold) {
                 return Ok(vote);
             }
             let view = inner.view.clone().ok_or(EngineError::Opening(p))?;
@@ -72,23 +73,51 @@ impl Engine {
         // for it.
         let (stored, view) = Box::pin(self.read_view(p, view, key)).await?;
         if let (Some(record), None) = (&stored, &held) {
-            let metadata_bytes = self.snapshots.metadata_bytes() as u64;
-            let left = self.options.records_and_metadata_bytes.saturating_sub(metadata_bytes);
-            self.memtable.cache.resize(left);
-            partition.fill(key, record, installs, &self.memtable.cache);
+            self.keep_in_cache(p, key, record, installs);
         }
         let covered = in_index.is_none();
         Ok(Vote { record: merge_some(in_index, stored), step: view.meta.step, covered })
     }
 
-    /// The vote of a voting node, if its memory has the record; never waits.
+    /// The vote of a voting node, if its own or the system's memory has the record; never waits.
     pub fn vote_at_once(&self, p: PartitionId, key: &StoredKey) -> Option<Vote> {
         let inner = self.partition(p).lock();
-        if inner.voting_state.votes(inner.step()) { self.look_in_memory(&inner, key) } else { None }
+        if !inner.voting_state.votes(inner.step()) {
+            return None;
+        }
+        let vote = self.look_in_memory(&inner, key, |_| true);
+        if vote.is_some() || inner.index.get(key).is_some() {
+            return vote;
+        }
+        let (view, installs) = (inner.view.clone()?, inner.installs);
+        drop(inner);
+        let stored = view.reader.as_ref()?.get_at_once(key.as_bytes())?;
+        let record = stored.map(Record::decode).transpose().ok()?;
+        let counter = match &record {
+            Some(record) => {
+                self.keep_in_cache(p, key, record, installs);
+                &self.metrics.snapshot_reads
+            }
+            None => &self.metrics.cache_hits,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+        Some(Vote { record, step: view.meta.step, covered: true })
     }
 
-    /// The vote, if memory alone decides it: it has the record, or rules out that there is one.
-    fn look_in_memory(&self, inner: &Inner, key: &StoredKey) -> Option<Vote> {
+    fn keep_in_cache(&self, p: PartitionId, key: &StoredKey, record: &Record, installs: u64) {
+        let metadata_bytes = self.snapshots.metadata_bytes() as u64;
+        let left = self.options.records_and_metadata_bytes.saturating_sub(metadata_bytes);
+        self.memtable.cache.resize(left);
+        self.partition(p).fill(key, record, installs, &self.memtable.cache);
+    }
+
+    /// The vote, if memory alone decides it: it has the record, or `may_hold` rules out that the snapshot has one.
+    fn look_in_memory(
+        &self,
+        inner: &Inner,
+        key: &StoredKey,
+        may_hold: impl FnOnce(&PartitionReader) -> bool,
+    ) -> Option<Vote> {
         let View { meta, reader } = &**inner.view.as_ref()?;
         let (record, covered) = match inner.index.get(key) {
             Some(held) if held.version() > meta.highest => {
@@ -99,7 +128,6 @@ impl Engine {
             Some(_) => return None,
             None => {
                 let cached = self.memtable.cache.get(key, inner.era);
-                let may_hold = |reader: &PartitionReader| !reader.rules_out(key.as_bytes());
                 if cached.is_none() && reader.as_ref().is_some_and(may_hold) {
                     return None;
                 }

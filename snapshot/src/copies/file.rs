@@ -19,9 +19,11 @@ use super::path_of;
 
 /// An open file, which can be read even after it was deleted.
 #[derive(Debug)]
-pub(super) struct TableFile {
+pub(crate) struct TableFile {
     file: File,
     pub(super) bytes: u64,
+    /// Version of its format, from its last two bytes; 0 if it is shorter.
+    pub(crate) format: u16,
     /// Number of recent reads; see [`Self::cool`].
     pub(super) reads: AtomicU32,
     /// Number of consecutive checks in which no open state had this table.
@@ -35,7 +37,12 @@ impl TableFile {
         #[cfg(target_os = "linux")]
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Random)?;
         let bytes = file.metadata()?.len();
-        Ok(Self { file, bytes, reads: AtomicU32::new(0), unused: AtomicU32::new(0) })
+        let mut last = [0; 2];
+        if let Some(at) = bytes.checked_sub(2) {
+            file.read_exact_at(&mut last, at)?;
+        }
+        let format = u16::from_be_bytes(last);
+        Ok(Self { file, bytes, format, reads: AtomicU32::new(0), unused: AtomicU32::new(0) })
     }
 
     /// Reads per byte of the table.
@@ -48,11 +55,25 @@ impl TableFile {
         self.reads.store(self.reads.load(Ordering::Relaxed) / 2, Ordering::Relaxed);
     }
 
+    /// Reads a range if the system has it in memory. Otherwise the system begins to fetch it.
+    pub(crate) fn read_at_once(&self, range: Range<u64>) -> Option<Bytes> {
+        let mut buffer = BytesMut::zeroed(usize::try_from(range.end - range.start).ok()?);
+        self.read_in_memory(&mut buffer, range.start).then(|| {
+            self.reads.fetch_add(1, Ordering::Relaxed);
+            buffer.freeze()
+        })
+    }
+
     /// Reads a range. Bytes that the system has in memory are read at once, others by another thread.
-    pub(super) async fn read(self: &Arc<Self>, range: Range<u64>) -> io::Result<Bytes> {
+    pub(crate) async fn read(self: &Arc<Self>, range: Range<u64>) -> io::Result<Bytes> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let len = usize::try_from(range.end - range.start).map_err(io::Error::other)?;
         let mut buffer = BytesMut::zeroed(len);
+        if self.read_in_memory(&mut buffer, range.start) {
+            return Ok(buffer.freeze());
+        }
+        // The disk has the request now. On a busy thread, it has answered when the other tasks had their turn.
+        tokio::task::yield_now().await;
         if self.read_in_memory(&mut buffer, range.start) {
             return Ok(buffer.freeze());
         }

@@ -8,12 +8,13 @@
 //! idle between requests without limit, but not within a request.
 
 use std::{
+    cell::Cell,
     pin::{Pin, pin},
     sync::Arc,
     time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
 use tako_flatbuf::BoxStream;
 use tako_types::{KeyMap, StoredKey};
@@ -52,6 +53,12 @@ const READ_BYTES: usize = 4 << 10;
 /// Reads continue up to this length while more bytes are available. Requests that arrive together
 /// then share one group of the journal.
 const READ_AHEAD_BYTES: usize = 32 << 10;
+
+thread_local! {
+    /// An empty buffer for answers. The connections of a thread use it in turn, so it stays in the processor's
+    /// cache, and idle connections need none.
+    static SPARE_OUTPUT: Cell<BytesMut> = Cell::default();
+}
 
 /// Serves one connection until it ends.
 pub(super) async fn run(stream: BoxStream, port: Arc<Port>, shutdown: CancellationToken) {
@@ -161,7 +168,7 @@ impl Connection {
 
     fn skip_bytes(&mut self) {
         let now = self.skip.min(self.input.len());
-        let _ = self.input.split_to(now);
+        self.input.advance(now);
         self.skip -= now;
     }
 
@@ -354,6 +361,9 @@ impl Connection {
     }
 
     async fn answer(&mut self, reply: &Reply, outcomes: &[Outcome]) -> std::io::Result<()> {
+        if self.output.capacity() == 0 {
+            self.output = SPARE_OUTPUT.take();
+        }
         reply.write(outcomes, self.port.gateway.serving.clock(), &mut self.output);
         if OUTPUT_BYTES_MAX <= self.output.len() {
             self.send().await?;
@@ -375,10 +385,10 @@ impl Connection {
             add(&self.port.counters.bytes_written, self.output.len() as u64);
             self.stream.write_all(&self.output).await?;
             self.stream.flush().await?;
-            // A connection that may stay idle does not keep the buffer of a large answer.
-            match OUTPUT_BYTES_MAX < self.output.capacity() {
-                true => self.output = BytesMut::new(),
-                false => self.output.clear(),
+            let mut sent = std::mem::take(&mut self.output);
+            if sent.capacity() <= OUTPUT_BYTES_MAX {
+                sent.clear();
+                SPARE_OUTPUT.set(sent);
             }
         }
         Ok(())

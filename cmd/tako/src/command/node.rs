@@ -167,6 +167,8 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
         Err(NodeError::Stopped) => return Ok(ExitCode::SUCCESS),
         Err(error) => return Err(error.into()),
     };
+    // The process ends with the node. Freeing its caches entry by entry would take seconds for each gigabyte.
+    std::mem::forget(node.replica.engine().clone());
     looks.pass_to(node.look.clone());
     let ports = if joins { (None, None) } else { (args.port, args.memcached_port) };
     let mut client_listeners =

@@ -1,0 +1,84 @@
+//! Finds the values of one key in a stored block, without decoding its other rows.
+//!
+//! It knows version 2 of SlateDB's format, in which fixed numbers are big-endian:
+//!
+//! ```text
+//! stored block: block, maybe compressed | CRC-32 of that
+//! block:        rows | offsets, 2 bytes each | their count, 2 bytes
+//! row:          3 varints: bytes shared with the key before, other bytes of the key, bytes of the value
+//!               | other bytes of the key | value | sequence number, 8 bytes | flags | times, 8 bytes each
+//! ```
+//! Anything unexpected gives `None`. The caller then asks SlateDB, which also deals with damage.
+
+use bytes::Bytes;
+use slatedb::{ValueDeletable, config::CompressionCodec};
+
+/// The version of tables whose blocks can be read here.
+pub(super) const FORMAT: u16 = 2;
+
+const VALUE: u8 = 0;
+const TOMBSTONE: u8 = 1;
+const MERGE: u8 = 8;
+/// Each of these flags announces one time.
+const TIMES: u8 = 2 | 4;
+
+/// The key's values in a stored block, newest first.
+pub(super) fn values(
+    stored: &Bytes,
+    codec: Option<CompressionCodec>,
+    key: &[u8],
+) -> Option<Vec<ValueDeletable>> {
+    let block = unpack(stored, codec)?;
+    let (rows, offsets) = block.split_last_chunk()?;
+    let mut rows =
+        &rows[..rows.len().checked_sub(2 * usize::from(u16::from_be_bytes(*offsets)))?];
+    let mut values = Vec::new();
+    // Number of bytes with which both `key` and the last row's key begin.
+    let mut matched = 0;
+    while !rows.is_empty() {
+        let (shared, other, length) = (varint(&mut rows)?, varint(&mut rows)?, varint(&mut rows)?);
+        let (suffix, value) = (rows.split_off(..other)?, rows.split_off(..length)?);
+        let flags = rows.split_off(..9)?[8];
+        rows.split_off(..8 * (flags & TIMES).count_ones() as usize)?;
+        let kind: fn(Bytes) -> ValueDeletable = match flags & !TIMES {
+            VALUE => ValueDeletable::Value,
+            MERGE => ValueDeletable::Merge,
+            TOMBSTONE => |_| ValueDeletable::Tombstone,
+            _ => return None,
+        };
+        if shared <= matched {
+            matched =
+                shared + suffix.iter().zip(&key[shared..]).take_while(|(a, b)| a == b).count();
+            if matched == key.len() && matched == shared + other {
+                values.push(kind(block.slice_ref(value)));
+            }
+        }
+    }
+    Some(values)
+}
+
+fn unpack(stored: &Bytes, codec: Option<CompressionCodec>) -> Option<Bytes> {
+    let (packed, checksum) = stored.split_last_chunk()?;
+    if crc32fast::hash(packed) != u32::from_be_bytes(*checksum) {
+        return None;
+    }
+    match codec {
+        None => Some(stored.slice_ref(packed)),
+        Some(CompressionCodec::Lz4) => {
+            lz4_flex::decompress_size_prepended(packed).ok().map(Bytes::from)
+        }
+        Some(_) => None,
+    }
+}
+
+fn varint(bytes: &mut &[u8]) -> Option<usize> {
+    let mut number = 0;
+    for shift in [0, 7, 14, 21, 28] {
+        let byte = *bytes.split_off_first()?;
+        number |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
