@@ -14,7 +14,7 @@ use crate::common::{
         standing, standing_in, tail_of, value_of, vote_of,
     },
 };
-use tako_flatbuf::{NodeState, PartitionStanding, PutOutcome, Request};
+use tako_flatbuf::{NodeState, PutOutcome, Request};
 use tako_journal::fault::MemDisk;
 use tako_types::{ErrorKind, Kind, Lsn, PartitionId, config::Phase};
 use tokio::{

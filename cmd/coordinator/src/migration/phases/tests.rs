@@ -409,3 +409,13 @@ fn a_node_that_answers_is_never_given_up() {
     let next = without_waiting_for(&leave, Order::Finish, &held, &["n2"]);
     assert!(matches!(next, Next::Steps(_)), "{next:?}");
 }
+
+#[test]
+fn new_nodes_get_some_time_to_open_their_views() {
+    let join = in_force(Phase::Join, vec![]);
+    let opening = |nodes| changed(nodes, |standing| standing.partitions[0].step = StepNumber(0));
+    let after = |nodes, patient| phase_after(&join, Order::Finish, &opening(nodes), patient);
+    assert_eq!(after(&["n4"], true), Err("n4 has not opened its partitions".into()));
+    assert_eq!(after(&["n4", "n5"], false), Ok(Some(Phase::WriteBoth)));
+    assert_eq!(after(&["n1", "n2", "n3", "n4"], true), Ok(Some(Phase::WriteBoth)), "no step yet");
+}
