@@ -395,3 +395,21 @@ async fn who_was_asked_for_its_tail_by_a_new_folder_names_it_in_every_acknowledg
     let Response::Put(PutOutcome::Accepted { known, .. }) = answer else { panic!("{answer:?}") };
     assert!(known.contains(&(n1, Incarnation(9))), "an older folder's acknowledgement counts");
 }
+
+#[tokio::test]
+async fn an_entry_from_before_the_view_was_open_hides_no_newer_record_from_writers() {
+    let alone = Alone::of(3);
+    let step = step_of(&[record("k", 9, b"v")], Default::default());
+    alone.writer().await.step(step).await.expect("a step");
+    let (engine, _) = alone.engine(1 << 20).await;
+    let write = async |micros| {
+        engine.put(P, record("k", micros, b"w"), Intent::Write).await.expect("judged")
+    };
+    assert!(matches!(write(7).await, Accepted::Yes { voting: false }));
+    engine.open_latest(P).await.expect("a view");
+    engine.set_all_recovered();
+    for micros in [7, 5] {
+        let answer = write(micros).await;
+        assert!(matches!(answer, Accepted::Superseded(newer) if newer.micros == 9), "{answer:?}");
+    }
+}

@@ -198,6 +198,11 @@ impl Engine {
         let version = record.version();
         if let Some(held) = inner.index.get(key) {
             let (newest, crc) = held.stamp();
+            // The entry may have come before the view was open. The writer must learn if the snapshot hides it.
+            let may_be_hidden = inner.view.as_ref().is_some_and(|view| newest < view.meta.highest);
+            if intent == Intent::Write && version <= newest && may_be_hidden && !asked {
+                return Err(WriteObstacle::AskSnapshot);
+            }
             if newest > version || (newest == version && crc != record.crc()) {
                 // If the newer record arrived only recently, it is still in memory.
                 let changed = held.record().is_some_and(|it| it.root().is_some());

@@ -95,10 +95,15 @@ impl Coordinators {
 
     /// Puts the last good file on all disks.
     pub(super) fn put_back(&self) {
+        self.put_back_with("");
+    }
+
+    /// Like [`Self::put_back`], with more text at the end of the file.
+    pub(super) fn put_back_with(&self, comment: &str) {
         let (change, file) = {
             let mut wanted = self.0.wanted.lock();
             wanted.change += 1;
-            (wanted.change, wanted.file(&self.0.scenario))
+            (wanted.change, wanted.file(&self.0.scenario) + comment)
         };
         for n in 0..self.0.scenario.coordinators {
             self.put_file(n, change, file.as_bytes());

@@ -101,6 +101,7 @@ impl Coordinators {
             wanted.stand = stand;
             self.allow(&wanted);
         }
-        self.put_back();
+        // A coordinator whose disk was rolled back ignores the text that it had then, and asks for a change.
+        self.put_back_with(&format!("# ordered at configuration {newest}\n"));
     }
 }
