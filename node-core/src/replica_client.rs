@@ -224,7 +224,7 @@ impl ReplicaClient {
         let silent = match answer.as_ref().map_err(|error| error.kind) {
             Err(ErrorKind::Deadline) => true,
             // "Unavailable" sent by the node is an answer; a broken connection is not.
-            Err(ErrorKind::Unavailable) => !peer.is_connected(),
+            Err(ErrorKind::Unavailable) => !peer.is_connected_for(request),
             _ => false,
         };
         match silent {

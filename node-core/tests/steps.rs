@@ -82,3 +82,21 @@ async fn a_shutdown_waits_for_no_step_that_hangs_on_the_store_and_none_starts_af
     drop(snapshotter);
     cluster.crash("n1").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_connection_to_a_frozen_peer_does_not_make_it_heard() {
+    use tako_flatbuf::Request;
+    let cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
+    let (client, n3) = (cluster.serving("n1").replica_client().clone(), NodeId::new("n3"));
+    eventually("the connection for long answers is open", async || {
+        client.call(&n3, CALL_DEADLINE, Request::Configuration { above: 0 }).await.is_ok()
+    })
+    .await;
+    cluster.network.cut_both("n1", "n3");
+    eventually("the other connection breaks", async || {
+        let answer = client.call(&n3, CALL_DEADLINE, Request::Health).await;
+        answer.is_err_and(|error| error.kind == tako_types::ErrorKind::Unavailable)
+    })
+    .await;
+    assert_eq!(client.membership.read_rank(&n3), FAILING);
+}

@@ -120,6 +120,13 @@ impl Peer {
         self.small.is_open() || self.bulk.is_open()
     }
 
+    /// True if the connection that this request takes is open. The other one proves nothing: while it is idle,
+    /// it stays open even if the peer is frozen or cut off.
+    #[must_use]
+    pub fn is_connected_for(&self, request: &Request) -> bool {
+        self.lane_of(request).is_open()
+    }
+
     /// Sends a request and waits for the answer.
     ///
     /// Guarantee: cancel-safe. A call that is dropped before its frame was written is never
