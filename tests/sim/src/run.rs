@@ -261,7 +261,12 @@ async fn go(
     // Replicas agree by now, so the reads should repair nothing. If they did, wait until that is covered.
     world.quiet(SETTLE_MAX).await?;
     world.coordinators().look_at_store().await?;
-    let dumps = dump::dumps(world, &all).await?;
+    let mut dumps = dump::dumps(world, &all).await?;
+    if dumps.iter().any(|dump| dump.uncovered > 0) {
+        // A scrub may write a segment's head again at any time, also after the cluster was quiet.
+        world.quiet(SETTLE_MAX).await?;
+        dumps = dump::dumps(world, &all).await?;
+    }
     siblings::held(world, notes).await?;
     let covered_at = world.micros();
     world.rebuild(SETTLE_MAX).await?;
