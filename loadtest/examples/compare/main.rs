@@ -48,8 +48,9 @@ struct Args {
     /// The servers still have the keys of an earlier run
     #[arg(long)]
     filled: bool,
-    #[arg(long, default_value_t = 4)]
-    seconds: u64,
+    /// Time for each server in each round; many short rounds suit a machine whose speed varies
+    #[arg(long, default_value_t = 4.0)]
+    seconds: f64,
     #[arg(long, default_value_t = 3)]
     rounds: usize,
 }
@@ -209,12 +210,15 @@ const MICROS_MAX: u64 = 60_000_000;
 async fn load(args: &Args, server: &Server) -> anyhow::Result<(f64, Histogram<u64>)> {
     let mut clients = JoinSet::new();
     let shared = Arc::new(args.clone());
-    let began = Instant::now();
-    let until = began + Duration::from_secs(args.seconds);
+    let mut prepared = Vec::new();
     for client in 0..args.connections {
         let turn = |n: usize| turn(args, server.protocol, client, client * 1_000_003 + n * 104_729);
         let turns: Vec<_> = (0..64).map(turn).collect();
-        let mut connection = Client::connect(&server.address).await?;
+        prepared.push((client, turns, Client::connect(&server.address).await?));
+    }
+    let began = Instant::now();
+    let until = began + Duration::try_from_secs_f64(args.seconds).context("--seconds")?;
+    for (client, turns, mut connection) in prepared {
         let (args, protocol) = (shared.clone(), server.protocol);
         // With the keys of the round before, a round would measure only caches.
         let seed = RandomState::new().hash_one(client);
