@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use tako_boxed::boxed;
 use tako_types::{
     ErrorKind, Incarnation, Key, Kind, NodeId, PartitionId, StepNumber, StoredKey, Version,
 };
@@ -39,8 +39,8 @@ impl Drop for Running<'_> {
     }
 }
 
-#[async_trait]
 impl Service for Probe {
+    #[boxed]
     async fn call(
         &self,
         caller: &Caller,

@@ -12,8 +12,8 @@ use std::{
 };
 
 use crate::common::args;
-use async_trait::async_trait;
 use bytes::Bytes;
+use tako_boxed::boxed;
 use tako_flatbuf::{
     CallHead, Caller, Network, PutOutcome, Record, Request, Response, RpcError, ServeOptions,
     Service, TcpNetwork, serve,
@@ -138,8 +138,8 @@ fn damaged(record: &Record) -> Record {
     Record::decode_trusted(Bytes::from(bytes)).expect("only the checksum is wrong")
 }
 
-#[async_trait]
 impl Service for Replica {
+    #[boxed]
     async fn call(
         &self,
         caller: &Caller,

@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use tako_boxed::boxed;
 use tako_flatbuf::{
     CallHead, Caller, GossipState, NodeState, PartitionGossip, Request, RequestClass, Response,
     RpcError, Service,
@@ -28,27 +28,26 @@ use crate::{
 };
 
 /// Runs requests on segments that other processes send to this node.
-#[async_trait]
 pub trait SegmentService: Send + Sync {
     /// Judges a part of a segment that a scrub has read, and deletes it if nothing names it.
-    async fn on_part(
-        &self,
-        client: &Arc<QuorumClient>,
-        segment: &[u8],
+    fn on_part<'a>(
+        &'a self,
+        client: &'a Arc<QuorumClient>,
+        segment: &'a [u8],
         part: u64,
         made_micros: u64,
-    );
+    ) -> BoxFuture<'a, ()>;
 
     /// Runs the request `call` with its body. Returns the answer and its body.
     ///
     /// # Errors
     /// [`RpcError`], by the rules for [`Response::Change`].
-    async fn serve(
-        &self,
-        client: &Arc<QuorumClient>,
+    fn serve<'a>(
+        &'a self,
+        client: &'a Arc<QuorumClient>,
         call: Bytes,
         body: Bytes,
-    ) -> Result<(Bytes, Bytes), RpcError>;
+    ) -> BoxFuture<'a, Result<(Bytes, Bytes), RpcError>>;
 }
 
 /// Answers the RPC requests of other processes; see the module.
@@ -207,8 +206,8 @@ impl Dispatcher {
     }
 }
 
-#[async_trait]
 impl Service for Dispatcher {
+    #[boxed]
     async fn call(
         &self,
         caller: &Caller,

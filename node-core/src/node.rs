@@ -19,6 +19,7 @@ mod startup;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use tako_boxed::rare;
 use tako_flatbuf::{
     Listener, Network, NodeState, PeerOptions, Peers, Request, ServeOptions, serve,
 };
@@ -327,7 +328,7 @@ impl Node {
     }
 
     /// Answers RPC from now on, and begins to vote when the data is complete.
-    #[inline] // So the program compiles these rare tasks, without optimization (decision 0014).
+    #[rare]
     fn spawn_tasks(
         self: &Arc<Self>,
         listener: Box<dyn Listener>,
@@ -337,6 +338,7 @@ impl Node {
     ) {
         let background = self.background.clone();
         self.spawn_rpc(listener);
+        self.tasks.spawn(Gossiper::new(self.serving.clone()).run(self.background.clone()));
         let look = self.look.clone();
         let upkeep = self.replica.engine().snapshots().upkeep();
         upkeep.spawn(&self.tasks, watcher.run(self.config.clone(), look, background.clone()));
@@ -355,7 +357,6 @@ impl Node {
     fn spawn_rpc(&self, listener: Box<dyn Listener>) {
         let (dispatcher, rpc) = (self.dispatcher.clone(), self.rpc.clone());
         self.tasks.spawn(serve(listener, dispatcher, ServeOptions::default(), rpc));
-        self.tasks.spawn(Gossiper::new(self.serving.clone()).run(self.background.clone()));
     }
 
     /// Waits until a later data folder of this node is known. Either another process created it, or

@@ -13,9 +13,9 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use tako_boxed::boxed;
 use tako_flatbuf::{NodeState, Record, Request, Response, RpcError};
 use tako_types::{
     ErrorKind, Incarnation, Lsn, NodeId, PartitionId, StepNumber, StoredKey, Version,

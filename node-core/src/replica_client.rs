@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
+use tako_boxed::boxed;
 use tako_flatbuf::{CallHead, Caller, Peers, Request, RequestClass, Response, RpcError, Service};
 use tako_types::{
     ClusterId, ErrorKind, Incarnation, NodeId, config::Published, limits::CALL_DEADLINE,

@@ -13,8 +13,8 @@ use crate::common::{
     alone::{Alone, P},
     key, one_bucket, write,
 };
-use async_trait::async_trait;
 use futures::FutureExt;
+use tako_boxed::boxed;
 use tako_flatbuf::{
     CallHead, Caller, GossipState, Network, NodeState, PutOutcome, Request, Response, RpcError,
     ServeOptions, Service, serve,
@@ -47,8 +47,8 @@ struct Script {
     replica_client: Option<Arc<ReplicaClient>>,
 }
 
-#[async_trait]
 impl Service for Script {
+    #[boxed]
     async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
         let record = match request {
             Request::Put { record, .. } => record,
@@ -121,8 +121,8 @@ fn port(node: &NodeId) -> u16 {
 /// A node that has the newer configuration and returns it on request.
 struct Informed(NodeId);
 
-#[async_trait]
 impl Service for Informed {
+    #[boxed]
     async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
         match request {
             Request::Hello { .. } => {

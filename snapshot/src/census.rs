@@ -9,8 +9,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use async_recursion::async_recursion as boxed;
 use slatedb::{BlockStats, SstReader, manifest::SsTableView};
+use tako_boxed::boxed;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{

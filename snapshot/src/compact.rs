@@ -22,6 +22,7 @@ use slatedb::{
     },
     config::CompactorOptions,
 };
+use tako_slatedb_control as control;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -124,7 +125,7 @@ pub(crate) async fn run(
         .build();
     let deadline = shared.options.maintain_deadline;
     let outcome = tokio::select! {
-        ended = compactor.run() => match ended {
+        ended = control::run_compactor(&compactor) => match ended {
             Ok(()) => Ok(false),
             Err(error) => Err(error.into()),
         },
@@ -132,7 +133,9 @@ pub(crate) async fn run(
         () = stop.cancelled() => Ok(false),
         () = tokio::time::sleep(deadline) => Err(SnapshotError::Deadline(deadline)),
     };
-    if let Err(error) = bounded(STORE_DEADLINE, async { Ok(compactor.stop().await?) }).await {
+    if let Err(error) =
+        bounded(STORE_DEADLINE, async { Ok(control::stop_compactor(&compactor).await?) }).await
+    {
         // A fenced or failed compactor has already stopped.
         tracing::debug!(%partition, %error, "compactor did not stop cleanly");
     }

@@ -15,6 +15,7 @@ use std::{sync::Arc, time::Duration};
 
 use slatedb::{Db, GarbageCollectorBuilder, VersionedManifest};
 use slatedb_common::clock::SystemClock as _;
+use tako_slatedb_control as control;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -286,9 +287,8 @@ async fn run_collection(
     };
     if let Some(checkpoint) = lease_again {
         let admin = shared.admin(partition);
-        let lease = Some(shared.options.lease);
         let leased = bounded(STORE_DEADLINE, async {
-            Ok(admin.refresh_checkpoint(checkpoint, lease).await?)
+            Ok(control::refresh_checkpoint(&admin, checkpoint, shared.options.lease).await?)
         });
         if let Err(error) = leased.await {
             warn!(%partition, %error, "snapshot was not collected: renewing a lease failed");
@@ -299,10 +299,9 @@ async fn run_collection(
     let watched = Arc::new(CountingStore::new(shared.store.object_store()));
     let collector = GarbageCollectorBuilder::new(shared.db_path(partition), watched.clone())
         .with_options(settings::collector(shared.store.overwrites_conditionally()))
-        .with_system_clock(StoreClock::new(shared.wall.clone()))
-        .build();
+        .with_system_clock(StoreClock::new(shared.wall.clone()));
     let deadline = shared.options.maintain_deadline;
-    let run = tokio::time::timeout(deadline, collector.run_gc_once());
+    let run = tokio::time::timeout(deadline, control::collect_garbage(collector));
     match stop.run_until_cancelled(run).await {
         Some(Ok(())) if watched.counts().failures == 0 => {
             shared.collected_at.lock().insert(partition, shared.wall.now_micros());

@@ -9,12 +9,12 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use slatedb::{
     DbIterator, DbReader,
     config::{ReadOptions, ScanOptions},
 };
+use tako_boxed::boxed;
 use tako_types::{PartitionId, RecordStat, limits::STORE_DEADLINE};
 
 use crate::{

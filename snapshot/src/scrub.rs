@@ -11,9 +11,9 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use async_recursion::async_recursion as boxed;
 use bytes::{BufMut, Bytes, BytesMut};
 use slatedb::{DbIterator, DbReader, config::ScanOptions};
+use tako_boxed::boxed;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{

@@ -5,7 +5,6 @@
 
 use std::{collections::HashMap, path::PathBuf, sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 use object_store::{ObjectStore, path::Path};
 use parking_lot::Mutex;
@@ -16,6 +15,8 @@ use slatedb::{
     db_cache::DbCache,
 };
 use slatedb_common::clock::SystemClock as _;
+use tako_boxed::boxed;
+use tako_slatedb_control as control;
 use tako_types::{Clock, PartitionId, limits::STORE_DEADLINE};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -258,7 +259,7 @@ impl Snapshots {
             }
             let lifetime = Some(self.shared.options.lease);
             let options = CheckpointOptions { lifetime, ..CheckpointOptions::default() };
-            let made = admin.create_detached_checkpoint(&options).await?;
+            let made = control::create_checkpoint(&admin, &options).await?;
             Ok(Some(Checkpoint { id: made.id.as_u128(), manifest: made.manifest_id }))
         };
         match opening(self.shared.db_path(partition), STORE_DEADLINE, look).await? {

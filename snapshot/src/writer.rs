@@ -15,12 +15,13 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use slatedb::{
     BlockCachePolicy, CacheTarget, Db, WriteBatch,
     config::{CheckpointOptions, CheckpointScope, CloseOptions},
 };
+use tako_boxed::boxed;
+use tako_slatedb_control as control;
 use tako_types::{PartitionId, RecordStat, StoredKey, Version, limits::STORE_DEADLINE};
 use tokio_util::sync::CancellationToken;
 
@@ -383,7 +384,7 @@ async fn database(
         .with_block_cache_policy(cached())
         .with_db_cache(shared.cache.clone(), CACHE_ID);
     let deadline = shared.options.step_deadline;
-    let building = opening(path, deadline, async { Ok(builder.build().await?) });
+    let building = opening(path, deadline, async { Ok(control::open(builder).await?) });
     shared.options.upkeep.run(building).await?
 }
 
@@ -401,7 +402,7 @@ fn cached() -> BlockCachePolicy {
 /// Closes without a flush, because rows that no step has committed must not become visible.
 async fn close(db: &Db) {
     let options = CloseOptions { flush_type: None };
-    match tokio::time::timeout(CLOSE_DEADLINE, db.close_with_options(options)).await {
+    match tokio::time::timeout(CLOSE_DEADLINE, control::close(db, options)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "snapshot writer did not close cleanly"),
         Err(_) => tracing::warn!("snapshot writer did not close within {CLOSE_DEADLINE:?}"),

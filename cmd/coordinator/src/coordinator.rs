@@ -14,8 +14,8 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use axum::Router;
+use tako_boxed::boxed;
 use tako_flatbuf::{Listener, Network};
 use tako_journal::{Blocking, Disk, FsDisk};
 use tako_telemetry::metrics::Families;
@@ -169,7 +169,7 @@ impl Coordinator {
     }
 
     #[boxed]
-    async fn serve_until<'a>(mut self, shutdown: Pin<&'a mut (dyn Future<Output = ()> + Send)>) {
+    async fn serve_until(mut self, shutdown: Pin<&mut (dyn Future<Output = ()> + Send)>) {
         let router = http::router(self.publisher.shared()).merge(self.more_routes);
         let stop = CancellationToken::new();
         let backups = backups::run(self.backups.take(), self.publisher.shared());

@@ -4,13 +4,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use axum::Router;
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use tako_boxed::boxed;
 use tako_flatbuf::{BoxStream, Listener};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -21,7 +21,6 @@ use crate::{Gateway, GatewayOptions, HEAD_BYTES_MAX, http, stream::ClientStream}
 const FINISH: Duration = Duration::from_secs(15);
 
 /// Serves HTTP until the shutdown. Then completes open requests and returns.
-#[boxed]
 pub async fn serve(
     listener: Box<dyn Listener>,
     gateway: Arc<Gateway>,

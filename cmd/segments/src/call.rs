@@ -6,10 +6,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tako_boxed::boxed;
 use tako_flatbuf::{Request, Response, RpcError, SegmentHead};
 use tako_node_core::{dispatcher::SegmentService, replication::QuorumClient};
 use tako_sqlite::Script;
@@ -154,7 +153,7 @@ impl Segments {
     /// [`SegmentError`].
     #[boxed]
     pub async fn export(
-        self: &'async_recursion Arc<Self>,
+        self: &'_ Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
     ) -> Result<String, SegmentError> {
@@ -442,8 +441,8 @@ async fn call_while_live(
 /// [`Segments`] for requests of other processes.
 struct Service(Arc<Segments>);
 
-#[async_trait]
 impl SegmentService for Service {
+    #[boxed]
     async fn on_part(
         &self,
         client: &Arc<QuorumClient>,
@@ -456,6 +455,8 @@ impl SegmentService for Service {
             tracing::debug!(segment = id.as_str(), part, "the next scrub judges it: {error}");
         }
     }
+
+    #[boxed]
 
     async fn serve(
         &self,

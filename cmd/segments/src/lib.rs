@@ -47,10 +47,10 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use tako_boxed::boxed;
 use tako_flatbuf::{ChangeOutcome, Condition, Record, SegmentHead};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{page_bytes_of, skip_comments, split, split_file};
@@ -207,7 +207,7 @@ impl Segments {
     /// [`SegmentError`]. Only [`SegmentError::Unknown`] leaves open if the script was committed.
     #[boxed]
     pub async fn run(
-        self: &'async_recursion Arc<Self>,
+        self: &'_ Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         script: Script,
@@ -265,7 +265,7 @@ impl Segments {
     /// [`SegmentError`].
     #[boxed]
     pub async fn upload(
-        self: &'async_recursion Arc<Self>,
+        self: &'_ Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         condition: Condition,

@@ -17,10 +17,10 @@ mod partition;
 
 use std::{sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use tako_boxed::boxed;
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{Format, Script, ScriptError};
 use tako_types::PartitionId;
@@ -116,7 +116,7 @@ impl Segments {
     /// [`SegmentError`] if all segments fail, or one of a strict query. Later errors end the rows.
     #[boxed]
     pub async fn run_on_many(
-        self: &'async_recursion Arc<Self>,
+        self: &'_ Arc<Self>,
         client: &Arc<QuorumClient>,
         mut query: ManyQuery,
     ) -> Result<Rows, SegmentError> {

@@ -11,9 +11,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use tako_boxed::boxed;
 use tako_flatbuf::{DroppedPart, SegmentHead, SegmentIndex, SegmentPart};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{in_tree_order, is_inner, is_patch, overlay};

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use tako_boxed::boxed;
 use tako_flatbuf::{ChangeOutcome, Condition, SegmentHead};
 use tako_node_core::replication::{List, QuorumClient};
 use tako_sqlite::{Script, ScriptError};
@@ -52,7 +52,7 @@ impl Segments {
     /// [`SegmentError`].
     #[boxed]
     pub async fn put_schema(
-        self: &'async_recursion Arc<Self>,
+        self: &'_ Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &str,
         sql: &str,
@@ -99,7 +99,7 @@ impl Segments {
     /// [`SegmentError::Invalid`] if there is no such schema.
     #[boxed]
     pub async fn create(
-        self: &'async_recursion Arc<Self>,
+        self: &'_ Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         schema: &str,

@@ -14,7 +14,7 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use tako_types::{
     NodeId,
     limits::{FRAME_BYTES_MAX, REQUEST_DEADLINE},
@@ -44,15 +44,14 @@ pub struct Caller {
 /// Callers guarantee: a Hello is the first call on a connection, and an error in reply to it closes
 /// the connection. Implementers must: tolerate being dropped at any await, because the caller may
 /// leave or the deadline may pass. They must not block the thread.
-#[async_trait]
 pub trait Service: Send + Sync + 'static {
     /// Answers one call.
-    async fn call(
-        &self,
-        caller: &Caller,
-        head: &CallHead,
+    fn call<'a>(
+        &'a self,
+        caller: &'a Caller,
+        head: &'a CallHead,
         request: Request,
-    ) -> Result<Response, RpcError>;
+    ) -> BoxFuture<'a, Result<Response, RpcError>>;
 }
 
 /// The limits of a server.

@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use async_recursion::async_recursion as boxed;
+use tako_boxed::boxed;
 use tokio::{sync::watch, task::JoinSet};
 
 use super::{

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use tako_boxed::rare;
 use tako_snapshot::{Store, StoreSettings};
 use tako_types::{ClusterId, NodeId, config::Published};
 use tokio_util::sync::CancellationToken;
@@ -138,6 +139,7 @@ fn unknown(node: &NodeId, current: &Published) -> NodeError {
 }
 
 /// Opens the store given by the command line, the configuration or the default.
+#[rare]
 pub(super) fn open_store(
     options: &NodeOptions,
     data: &Folder,

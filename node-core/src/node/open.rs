@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use tako_flatbuf::merge_encoded;
 use tako_journal::{Identity, JournalOptions, Recovered};
 use tako_snapshot::{SnapshotOptions, Snapshots};
@@ -31,7 +30,6 @@ pub(super) struct OpenedData {
     pub(super) clock: HybridClock,
 }
 
-#[boxed]
 pub(super) async fn open(
     options: &NodeOptions,
     folder: &Folder,

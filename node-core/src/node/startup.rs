@@ -151,16 +151,17 @@ impl Node {
             self.tasks.spawn(self.clone().follow_documents());
         }
         self.replica.set_state(NodeState::Serving);
-        self.spawn_upkeep();
+        self.spawn_snapshotter();
+        let healing = self.healer.clone().run(self.background.clone());
+        engine.snapshots().upkeep().spawn(&self.tasks, healing);
     }
 
-    fn spawn_upkeep(&self) {
+    fn spawn_snapshotter(&self) {
         let upkeep = self.replica.engine().snapshots().upkeep();
         upkeep.spawn(&self.tasks, self.snapshotter.clone().run());
         upkeep.spawn(&self.tasks, self.snapshotter.clone().count());
         let snapshotter = self.snapshotter.clone();
         upkeep.spawn(&self.tasks, async move { snapshotter.follow().await });
-        upkeep.spawn(&self.tasks, self.healer.clone().run(self.background.clone()));
     }
 
     /// Changes the identity; tries again until the disk accepts the change.

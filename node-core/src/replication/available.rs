@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use tako_boxed::boxed;
 use tako_flatbuf::{ChangeOutcome, Condition, Edit};
 use tako_types::{Kind, NodeId, config::ReplicaSet};
 use tokio::time::Instant;

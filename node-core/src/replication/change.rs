@@ -37,9 +37,9 @@ mod siblings;
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use edit::Next;
 pub(super) use rounds::{AcceptOutcome, MajorityRecord, PromiseRound};
+use tako_boxed::boxed;
 use tako_flatbuf::{ChangeOutcome, Condition, Edit, Record, Request, Response, RpcError};
 use tako_telemetry::{Kind::Internal, child, within};
 use tako_types::{ErrorKind, Kind, NodeId, StoredKey, Version, limits::CHANGE_TRIES_MAX};

@@ -17,9 +17,9 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use tako_boxed::boxed;
 use tako_flatbuf::{Listing as Page, ListingQuery, Request, Response};
 use tako_types::{PartitionId, RecordStat, Version, limits::LIST_ENTRIES_MAX};
 use tokio::time::{Instant, timeout_at};

@@ -16,9 +16,9 @@ use std::{collections::VecDeque, pin::pin, sync::atomic::Ordering, time::Duratio
 
 pub(super) use answer::AskedForSteps;
 use answer::{Newest, ReadAnswer};
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use replica_vote::{ReplicaVote, Shown, ask, ask_merged, differ_from, index_agrees, newest_of};
+use tako_boxed::boxed;
 use tako_flatbuf::{Record, RpcError};
 use tako_telemetry::{Kind::Internal, child, within};
 use tako_types::{

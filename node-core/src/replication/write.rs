@@ -34,8 +34,8 @@
 
 use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use tako_boxed::boxed;
 use tako_flatbuf::{Record, RecordHead};
 use tako_telemetry::{Kind::Internal, child, within};
 use tako_types::{Kind, StoredKey, Version};

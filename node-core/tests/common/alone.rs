@@ -5,8 +5,8 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
+use tako_boxed::boxed;
 use tako_flatbuf::{
     CallHead, Caller, MemoryNetwork, Network, NodeState, PeerOptions, Peers, Record, RecordHead,
     Request, Response, RpcError, ServeOptions, Service, TailEntry, merge_encoded, serve,
@@ -359,8 +359,8 @@ impl Peer {
     }
 }
 
-#[async_trait]
 impl Service for Peer {
+    #[boxed]
     async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
         match request {
             Request::Hello { .. } => Ok(Response::Hello {

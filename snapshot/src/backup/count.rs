@@ -5,8 +5,8 @@
 
 use std::ops::{Add, AddAssign, Bound, Range};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use tako_boxed::boxed;
 use tako_types::PartitionId;
 use xxhash_rust::xxh3::Xxh3Default;
 

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use tako_boxed::rare;
 use tako_types::{ClusterId, PartitionId, StepNumber, limits::PARTITIONS_MAX};
 
 use super::{BackupName, Count};
@@ -86,10 +87,12 @@ impl Underway {
         ClusterId(self.cluster.0)
     }
 
+    #[rare]
     pub(super) fn encode(&self) -> Bytes {
         text(self)
     }
 
+    #[rare]
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let read: Self = read(bytes)?;
         check_format(read.format)?;
@@ -174,6 +177,7 @@ impl fmt::Display for Hex {
 }
 
 impl Backup {
+    #[rare]
     pub(crate) fn encode(&self) -> Bytes {
         let partitions = self.partitions.iter().map(|(partition, held)| HeldForm {
             partition: partition.0,
@@ -197,6 +201,7 @@ impl Backup {
     }
 
     /// Decodes the bytes of [`Self::encode`]. The error text says what is wrong with them.
+    #[rare]
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let form: BackupForm = read(bytes)?;
         check_format(form.format)?;
@@ -233,6 +238,7 @@ impl Backup {
 }
 
 impl VerifiedCounts {
+    #[rare]
     pub(super) fn encode(&self) -> Bytes {
         let partitions = self.partitions.iter().map(|(partition, count)| CountForm {
             partition: partition.0,
@@ -247,6 +253,7 @@ impl VerifiedCounts {
         })
     }
 
+    #[rare]
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let form: CountsForm = read(bytes)?;
         check_format(form.format)?;
@@ -260,6 +267,7 @@ impl VerifiedCounts {
 }
 
 impl Origin {
+    #[rare]
     pub(crate) fn encode(&self) -> Bytes {
         text(&OriginForm {
             format: FORMAT,
@@ -270,6 +278,7 @@ impl Origin {
         })
     }
 
+    #[rare]
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let form: OriginForm = read(bytes)?;
         check_format(form.format)?;

@@ -9,10 +9,10 @@
 
 use std::{future::Future, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, path::Path};
+use tako_boxed::boxed;
 use tako_types::{ClusterId, limits::STORE_DEADLINE};
 
 use super::{Store, StoreError};

@@ -17,8 +17,8 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use parking_lot::Mutex;
+use tako_boxed::boxed;
 use tako_flatbuf::Network;
 use tako_node_core::{
     configuration::{ConfigSource, ask_coordinator},

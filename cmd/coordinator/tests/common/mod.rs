@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::Value;
+use tako_boxed::boxed;
 use tako_coordinator::{
     ConfigStore, Coordinator, CoordinatorError, CoordinatorOptions, Created, InForce, StoreError,
 };
@@ -354,8 +355,8 @@ struct Node {
     hangs: Arc<AtomicBool>,
 }
 
-#[async_trait]
 impl Service for Node {
+    #[boxed]
     async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
         let hello =
             Response::Hello { cluster: None, node: self.id.clone(), incarnation: Incarnation(1) };

@@ -23,6 +23,7 @@ use std::{
 };
 
 use parking_lot::RwLock;
+use tako_boxed::rare;
 pub use tokens::{Scope, TokensError, digest_of};
 
 use self::tokens::{Token, Tokens};
@@ -78,6 +79,7 @@ impl Access {
     ///
     /// # Errors
     /// [`TokensError`], with the token and what is wrong with it.
+    #[rare]
     pub fn open(path: &Path) -> Result<Arc<Self>, TokensError> {
         let tokens = RwLock::new(Arc::new(Tokens::read(path)?));
         Ok(Arc::new(Self { path: path.to_owned(), tokens, generation: AtomicU64::new(0) }))
@@ -87,6 +89,7 @@ impl Access {
     ///
     /// # Errors
     /// The reason, in words.
+    #[rare]
     pub fn check(text: &str) -> Result<(), String> {
         Tokens::parse(text).map(drop)
     }
@@ -95,6 +98,7 @@ impl Access {
     ///
     /// # Errors
     /// As [`Access::open`]. The tokens in force then stay as they are.
+    #[rare]
     pub fn reload(&self) -> Result<(), TokensError> {
         let tokens = Tokens::read(&self.path)?;
         let mut current = self.tokens.write();

@@ -14,6 +14,7 @@ use std::{collections::HashMap, io, path::Path, sync::Arc, time::Duration};
 
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
+use tako_boxed::rare;
 use tako_types::text_of;
 
 use super::rate::Rate;
@@ -115,6 +116,7 @@ impl Token {
 pub(super) struct Tokens(HashMap<[u8; 32], Arc<Token>>);
 
 impl Tokens {
+    #[rare]
     pub(super) fn read(path: &Path) -> Result<Self, TokensError> {
         let shown = path.display().to_string();
         match std::fs::read(path).and_then(text_of) {
@@ -127,6 +129,7 @@ impl Tokens {
 
     /// # Errors
     /// The reason in words, with the token's name.
+    #[rare]
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         // Unlike a Rust map, this type refuses a name that occurs twice.
         let all: serde_yaml::Mapping = serde_yaml::from_str(&tako_types::without_pairs(text))
@@ -175,6 +178,7 @@ impl Tokens {
 }
 
 impl Written {
+    #[rare]
     fn checked(self, name: &str) -> Result<Token, String> {
         let digest = hexadecimal(&self.sha256).ok_or_else(|| {
             format!(

@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde_json::{Value, json};
+use tako_boxed::rare;
 use tako_flatbuf::PartitionScrub;
 use tako_node_core::{healing::Healer, replica_client::ReplicaClient};
 use tako_types::{
@@ -96,6 +97,7 @@ pub(super) async fn on_cluster(State(gateway): State<Arc<Gateway>>) -> Json<Valu
     }))
 }
 
+#[rare]
 fn node_status(
     replica_client: &Arc<ReplicaClient>,
     current: &Published,
@@ -160,6 +162,7 @@ fn deployment_of<'a>(current: &'a Published, node: &NodeId) -> Option<&'a str> {
 }
 
 /// Results of background healing and of manual scrubs on this node since it started.
+#[rare]
 fn healing(healer: &Healer) -> Value {
     let report = healer.report();
     let rows = &report.partitions;

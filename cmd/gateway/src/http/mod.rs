@@ -29,6 +29,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get},
 };
+use tako_boxed::rare;
 
 pub(crate) use self::{
     access::may, batch::BATCH_BYTES_MAX, body::receive, key::decoded, problem::Problem,
@@ -38,13 +39,29 @@ pub use self::{events::event_routes, metrics::metrics};
 use crate::Gateway;
 
 /// All routes of a node or proxy.
+#[rare]
 pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
     metrics::begin();
     let process = gateway.serving.replica_client().me.as_str();
     let events = event_routes(gateway.options.events.clone(), process);
-    let routes = Router::new()
+    let for_operators = Router::new()
         .route("/", get(page::on_page).fallback(on_other_method))
         .route("/page/{part}", get(page::on_part).fallback(on_other_method))
+        .route("/schemas/", any(segments::on_schemas))
+        .route("/schemas/{*id}", any(segments::on_schemas))
+        .route("/healthz", get(cluster::on_healthz).fallback(on_other_method))
+        .route("/readyz", get(cluster::on_readyz).fallback(on_other_method))
+        .route("/metrics", get(metrics::on_metrics).fallback(on_other_method))
+        .route("/cluster", get(cluster::on_cluster).fallback(on_other_method))
+        .fallback(on_nothing)
+        .with_state(gateway.clone())
+        .merge(events);
+    with_data_routes(for_operators, gateway)
+}
+
+/// Adds the routes that read and write data, and the check of tokens for all routes.
+fn with_data_routes(others: Router, gateway: Arc<Gateway>) -> Router {
+    let routes = Router::new()
         .route("/values/", any(listing::on_listing))
         .route("/values/{*key}", any(values::on_values))
         .route("/batch", any(batch::on_batch))
@@ -54,17 +71,10 @@ pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
         .route("/sql/{*id}", any(sql::on_sql))
         .route("/segments/", any(segments::on_segments))
         .route("/segments/{*id}", any(segments::on_segments))
-        .route("/schemas/", any(segments::on_schemas))
-        .route("/schemas/{*id}", any(segments::on_schemas))
         .route("/stat/", any(values::on_stat))
         .route("/stat/{*key}", any(values::on_stat))
-        .route("/healthz", get(cluster::on_healthz).fallback(on_other_method))
-        .route("/readyz", get(cluster::on_readyz).fallback(on_other_method))
-        .route("/metrics", get(metrics::on_metrics).fallback(on_other_method))
-        .route("/cluster", get(cluster::on_cluster).fallback(on_other_method))
-        .fallback(on_nothing)
         .with_state(gateway.clone())
-        .merge(events);
+        .merge(others);
     match gateway.options.access {
         Some(_) => routes.layer(from_fn_with_state(gateway, access::admit)),
         None => routes,

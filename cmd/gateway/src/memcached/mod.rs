@@ -34,7 +34,7 @@ mod traced;
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use tako_boxed::boxed;
 use tako_flatbuf::Listener;
 use tokio_util::sync::CancellationToken;
 

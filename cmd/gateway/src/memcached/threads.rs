@@ -5,9 +5,9 @@
 
 use std::{io, sync::Arc, thread};
 
-use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use futures::future::join_all;
+use tako_boxed::boxed;
 use tako_flatbuf::{BoxStream, Listener};
 use tokio::{
     runtime::Builder,

@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use serde::Serialize;
+use tako_boxed::boxed;
 use tako_node_core::replication::QuorumClient;
 use tokio::time::timeout;
 

@@ -23,9 +23,9 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
+use tako_boxed::boxed;
 use tako_flatbuf::{Record, Request, Response};
 use tako_types::{NodeId, PartitionId, StepNumber, config::ReplicaSet};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
+use tako_boxed::boxed;
 use tako_flatbuf::{CallHead, Caller, Request, Response, RpcError, Service};
 use tako_types::{Incarnation, Version, config::Published};
 
@@ -27,8 +27,8 @@ pub(in crate::replication) struct Fake {
     puts: Mutex<Vec<(u64, Version)>>,
 }
 
-#[async_trait]
 impl Service for Fake {
+    #[boxed]
     async fn call(
         &self,
         caller: &Caller,

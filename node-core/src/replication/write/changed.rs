@@ -9,7 +9,7 @@
 //! So a majority first promises and shows its records. The record of a conditional write names the
 //! plain write that it goes back to ([`Record::root`]), which tells the two cases apart.
 
-use async_recursion::async_recursion as boxed;
+use tako_boxed::boxed;
 use tako_flatbuf::Record;
 use tako_types::{Version, limits::CHANGE_TRIES_MAX};
 use tokio::time::{sleep, timeout_at};
@@ -54,7 +54,7 @@ impl QuorumClient {
     #[boxed]
     async fn put_once(
         &self,
-        Sent { write, version, newest }: Sent<'async_recursion>,
+        Sent { write, version, newest }: Sent<'_>,
         mut context: RequestContext,
         retry: &mut RetryPolicy,
     ) -> Result<Written, RequestError> {

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use tako_boxed::boxed;
 use tako_flatbuf::{PutOutcome, Record, Request, RpcError};
 use tako_types::{
     ErrorKind, Incarnation, NodeId, Version, config::Published, limits::REQUEST_DEADLINE,
@@ -234,7 +234,7 @@ impl QuorumClient {
     async fn place_at_all(
         &self,
         context: &RequestContext,
-        (set, also): (SetNeed<'async_recursion>, Option<SetNeed<'async_recursion>>),
+        (set, also): (SetNeed<'_>, Option<SetNeed<'_>>),
         (put, call_time): (Arc<Request>, Duration),
         (stamp, newer): (VersionSource, OnNewer),
         known: &[(NodeId, Incarnation)],

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use async_trait::async_trait;
+use tako_boxed::boxed;
 use tako_flatbuf::{
     CallHead, Caller, MemoryNetwork, NodeState, PartitionStanding, Response, ServeOptions, Service,
     serve,
@@ -18,8 +18,8 @@ struct Taker {
     taken: Arc<Mutex<BTreeMap<PartitionId, NodeId>>>,
 }
 
-#[async_trait]
 impl Service for Taker {
+    #[boxed]
     async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
         let (node, incarnation) = (self.node.clone(), Incarnation(1));
         match request {
@@ -60,8 +60,8 @@ async fn a_step_is_asked_of_the_node_whose_turn_it_is() {
 /// A node that reports its status in many pages, each just before its deadline.
 struct Slow;
 
-#[async_trait]
 impl Service for Slow {
+    #[boxed]
     async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
         let (node, incarnation) = (NodeId::new("n1"), Incarnation(1));
         let Request::Standing { from } = request else {

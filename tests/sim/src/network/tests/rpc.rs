@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tako_boxed::boxed;
 use tako_flatbuf::{
     CallHead, Caller, PeerOptions, Peers, Record, RecordHead, Request, Response, RpcError,
     ServeOptions, Service, serve,
@@ -20,8 +21,8 @@ const CALLS: usize = 200;
 /// Answers a Get with a record whose value is its key.
 struct Echo;
 
-#[async_trait]
 impl Service for Echo {
+    #[boxed]
     async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
         match request {
             Request::Hello { cluster, .. } => {
