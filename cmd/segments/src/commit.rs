@@ -36,7 +36,8 @@ use crate::{
     load,
     parts::{self, write},
     pool::{Lane, Lease, Ran},
-    runs, unchanged,
+    runs::{self, Load},
+    unchanged,
     upkeep::Upkeep,
     work_on_pages,
 };
@@ -160,7 +161,7 @@ impl Segments {
             };
             if received {
                 self.commit_batch(&client, &id, &mut queue, &mut base).await;
-                upkeep.is_crowded = queue.is_busy();
+                upkeep.load = if queue.is_busy() { Load::Crowded } else { Load::Light };
                 self.tidy(&client, &id, &mut base, &mut upkeep).await;
                 continue;
             }

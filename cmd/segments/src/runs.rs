@@ -85,6 +85,15 @@ pub(crate) async fn spill(
     Ok(())
 }
 
+/// How busy the writer of a segment is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Load {
+    #[default]
+    Light,
+    /// Scripts share commits, and each commit makes a run.
+    Crowded,
+}
+
 /// Runs that are merged into one.
 #[derive(Debug, Clone)]
 pub(crate) struct Merge {
@@ -98,10 +107,15 @@ pub(crate) struct Merge {
 
 impl Merge {
     /// Chooses the runs to merge, if there are too many. They are newer than those that `busy` is merging.
-    pub(crate) fn of(head: &SegmentHead, sizes: &Sizes, busy: Option<&Self>) -> Option<Self> {
+    pub(crate) fn of(
+        head: &SegmentHead,
+        sizes: &Sizes,
+        load: Load,
+        busy: Option<&Self>,
+    ) -> Option<Self> {
         let oldest = busy.and_then(|busy| busy.replaced.first()).map(|part| part.id);
         let free = head.parts.iter().position(|part| Some(part.id) == oldest);
-        let count = merged(&head.parts[..free.unwrap_or(head.parts.len())], sizes.runs);
+        let count = merged(&head.parts[..free.unwrap_or(head.parts.len())], sizes.runs, load);
         let replaced = head.parts[..count].to_vec();
         let (page_bytes, page_count) = (head.page_bytes, head.page_count);
         (0 < count).then_some(Self {
@@ -159,14 +173,19 @@ pub(crate) fn dropped(part: &SegmentPart, now: u64) -> DroppedPart {
 ///
 /// Runs are merged while the next one is at most twice as long as all before it. So a page is
 /// written again only as often as the segment doubles.
-fn merged(runs: &[SegmentPart], runs_max: usize) -> usize {
-    if runs.len() <= runs_max {
+///
+/// A crowded segment keeps more runs, and the next one must be at most half as long. So its pages are written less
+/// often, and a reader needs more parts until the load ends.
+fn merged(runs: &[SegmentPart], runs_max: usize, load: Load) -> usize {
+    const CROWDED_FACTOR: usize = 4;
+    let factor = if load == Load::Crowded { CROWDED_FACTOR } else { 1 };
+    if runs.len() <= factor * runs_max {
         return 0;
     }
     let mut bytes = u64::from(runs[0].bytes);
     for (at, run) in runs.iter().enumerate().skip(1) {
         // At least two runs become one, so their number always falls.
-        if 1 < at && 2 * bytes < u64::from(run.bytes) {
+        if 1 < at && 2 * bytes < factor as u64 * u64::from(run.bytes) {
             return at;
         }
         bytes += u64::from(run.bytes);
@@ -384,17 +403,34 @@ mod tests {
 
     #[test]
     fn runs_of_like_size_are_merged_and_a_long_one_stays() {
-        assert_eq!(merged(&runs(&[1, 1, 1]), 3), 0);
-        assert_eq!(merged(&runs(&[1, 1, 1, 100]), 3), 3);
-        assert_eq!(merged(&runs(&[1, 50, 100, 1000]), 3), 3);
-        assert_eq!(merged(&runs(&[1, 1, 2, 4]), 3), 4);
+        assert_eq!(merged(&runs(&[1, 1, 1]), 3, Load::Light), 0);
+        assert_eq!(merged(&runs(&[1, 1, 1, 100]), 3, Load::Light), 3);
+        assert_eq!(merged(&runs(&[1, 50, 100, 1000]), 3, Load::Light), 3);
+        assert_eq!(merged(&runs(&[1, 1, 2, 4]), 3, Load::Light), 4);
+    }
+
+    #[test]
+    fn a_crowded_segment_has_few_runs_and_writes_each_page_a_few_times() {
+        const COMMITS: u32 = 100_000;
+        let (mut all, mut written) = (Vec::new(), 0);
+        for _ in 0..COMMITS {
+            all.insert(0, 1);
+            let count = merged(&runs(&all), 8, Load::Crowded);
+            if 0 < count {
+                let bytes: u32 = all.drain(..count).sum();
+                all.insert(0, bytes);
+                written += bytes;
+            }
+            assert!(all.len() <= 32);
+        }
+        assert!(written < 5 * COMMITS, "{written}");
     }
 
     #[test]
     fn a_merged_run_takes_the_place_of_the_old_ones_also_behind_newer_ones() {
         let sizes = Sizes { runs: 2, ..Sizes::default() };
         let mut head = SegmentHead { parts: runs(&[1, 1, 1, 100]), ..SegmentHead::default() };
-        let merge = Merge::of(&head, &sizes, None).expect("too many runs");
+        let merge = Merge::of(&head, &sizes, Load::Light, None).expect("too many runs");
         let [new, made] = [7, 8].map(|id| SegmentPart { id, ..head.parts[0] });
         head.parts.insert(0, new);
         assert!(merge.apply(&mut head, made, 5));

@@ -8,6 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use tako_flatbuf::{ChangeOutcome, SegmentHead, SegmentPart};
 use tako_node_core::replication::QuorumClient;
 use tokio::{
@@ -21,15 +22,12 @@ use crate::{
     commit::{Base, SETTLE_PAUSE},
     head::Committed,
     parts::{self, write},
-    runs::{self, Merge, Sizes},
+    runs::{self, Load, Merge, Sizes},
     unchanged,
 };
 
 /// Runs with more bytes than this number of parts of full size are merged only by a task.
 const MERGED_AT_ONCE: u64 = 4;
-/// While many clients write, a head may have this many times more runs. Each commit makes one then, and fewer
-/// merges write each page less often.
-const CROWDED_RUNS: usize = 4;
 /// Pause after a merge that failed.
 const MERGE_PAUSE: Duration = Duration::from_secs(60);
 /// Shortest time after the last script until the task of a segment ends.
@@ -45,8 +43,7 @@ pub(crate) struct Upkeep {
     merge_after: Option<Instant>,
     /// True if the stored head still names parts that are gone.
     is_ahead: bool,
-    /// True while scripts share commits.
-    pub(crate) is_crowded: bool,
+    pub(crate) load: Load,
 }
 
 /// The result of a task.
@@ -73,6 +70,19 @@ impl Upkeep {
             }
         }
     }
+}
+
+/// Runs a merge on the node's threads for background work. It copies megabytes, which would delay commits.
+async fn merge_apart(
+    merge: Merge,
+    client: Arc<QuorumClient>,
+    id: SegmentId,
+    sizes: Sizes,
+) -> Result<SegmentPart, SegmentError> {
+    let local = client.replica_client().local();
+    let threads = local.map(|it| it.engine().snapshots().upkeep().clone()).unwrap_or_default();
+    let merged = threads.run(async move { merge.run(&client, &id, &sizes).await }.boxed()).await;
+    merged.unwrap_or_else(|error| Err(SegmentError::Unavailable(error.to_string())))
 }
 
 /// The result of a task, or the reason why it has none.
@@ -115,8 +125,7 @@ impl Segments {
             return;
         }
         let busy = upkeep.merging.as_ref().map(|(merge, _)| merge);
-        let runs = self.sizes.runs * if upkeep.is_crowded { CROWDED_RUNS } else { 1 };
-        let Some(merge) = Merge::of(head, &Sizes { runs, ..self.sizes }, busy) else { return };
+        let Some(merge) = Merge::of(head, &self.sizes, upkeep.load, busy) else { return };
         let is_long = merge.bytes() > MERGED_AT_ONCE * self.sizes.part_bytes as u64;
         let (sizes, merge_it) = (self.sizes, merge.clone());
         if !is_long && upkeep.merging.is_some() {
@@ -124,7 +133,7 @@ impl Segments {
             self.finish_merge(client, id, base, upkeep, merge, made).await;
         } else if upkeep.merging.is_none() {
             let (client, id) = (client.clone(), id.clone());
-            let task = tokio::spawn(async move { merge_it.run(&client, &id, &sizes).await });
+            let task = tokio::spawn(merge_apart(merge_it, client, id, sizes));
             upkeep.merging = Some((merge, task));
         }
     }
@@ -137,7 +146,7 @@ impl Segments {
         base: &mut Option<Base>,
         upkeep: &mut Upkeep,
     ) -> bool {
-        upkeep.is_crowded = false;
+        upkeep.load = Load::Light;
         if let Some(base) = base {
             base.committed = Committed::default();
         }

@@ -87,7 +87,8 @@ async fn a_stopped_merge_never_names_the_part_that_a_scrub_deleted() {
     let before = pages().await;
 
     let (version, mut head) = load(client, id).await.expect("a head");
-    let merge = Merge::of(&head, &Sizes { runs: 2, ..sizes }, None).expect("three runs");
+    let merge = Merge::of(&head, &Sizes { runs: 2, ..sizes }, crate::runs::Load::Light, None)
+        .expect("three runs");
     let made = merge.run(client, id, &sizes).await.expect("merged");
     assert!(merge.apply(&mut head, made, made.micros));
     clock.0.store(2 * sizes.orphan_micros, Ordering::Relaxed);
