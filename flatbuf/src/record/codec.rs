@@ -321,6 +321,15 @@ impl Record {
         StoredKey::from_sound(self.bytes.slice(place(&self.key)))
     }
 
+    /// Loads the start of this record into the processor's cache. A reader would wait for each line in turn; here
+    /// the loads overlap.
+    pub fn preload(&self) {
+        const LINE_BYTES: usize = 64;
+        const LINES_MAX: usize = 20;
+        let lines = self.bytes.iter().step_by(LINE_BYTES).take(LINES_MAX);
+        std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
+    }
+
     /// The bytes of the stored key.
     #[must_use]
     pub fn key_bytes(&self) -> &[u8] {

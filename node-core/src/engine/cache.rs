@@ -59,6 +59,7 @@ impl RecordCache {
     pub(crate) fn get(&self, key: &StoredKey, era: u64) -> Option<Record> {
         let entry = self.records.get(&key.digest())?;
         let cached = entry.value();
+        cached.record.preload();
         (cached.era == era && cached.record.key_bytes() == key.as_bytes())
             .then(|| cached.record.clone())
     }
