@@ -16,6 +16,7 @@ mod events;
 mod failed_writes;
 mod http;
 mod memcached;
+mod pipeline;
 mod server;
 mod share;
 mod stream;

@@ -15,7 +15,9 @@ use tako_flatbuf::{BoxStream, Listener};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{Gateway, GatewayOptions, HEAD_BYTES_MAX, http, stream::ClientStream};
+use crate::{
+    Gateway, GatewayOptions, HEAD_BYTES_MAX, http, pipeline::PipelineStream, stream::ClientStream,
+};
 
 /// Time that open requests get when the process stops.
 const FINISH: Duration = Duration::from_secs(15);
@@ -48,10 +50,11 @@ pub(crate) async fn serve_routes(
             .max_buf_size(HEAD_BYTES_MAX)
             // A client that closes its side is gone, so its request is cancelled.
             .half_close(false);
-        let stream = ClientStream::new(stream, body_stall);
+        let stream = PipelineStream::new(ClientStream::new(stream, body_stall));
         let shutdown = shutdown.clone();
-        async move {
-            let connection = builder.serve_connection(TokioIo::new(stream), service);
+        let io = TokioIo::new(stream.clone());
+        let serve = async move {
+            let connection = builder.serve_connection(io, service);
             tokio::pin!(connection);
             tokio::select! {
                 // An error of the connection needs no handling: the client has seen it.
@@ -61,7 +64,8 @@ pub(crate) async fn serve_routes(
                     let _ = tokio::time::timeout(FINISH, connection).await;
                 }
             }
-        }
+        };
+        async move { stream.drive(Box::pin(serve)).await }
     })
     .await;
 }
