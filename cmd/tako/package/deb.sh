@@ -32,10 +32,12 @@ mkdir -p "$tree/DEBIAN" "$tree/usr/bin" "$tree/usr/lib/systemd/system" "$tree/us
     "$tree/usr/share/lintian/overrides"
 install -m 755 "$binary" "$tree/usr/bin/tako"
 strip --strip-unneeded "$tree/usr/bin/tako"
+ln -s tako "$tree/usr/bin/trough-shell"
 install -m 644 "$here"/systemd/*.service "$tree/usr/lib/systemd/system/"
 install -m 644 "$here/systemd/tako.sysusers" "$tree/usr/lib/sysusers.d/tako.conf"
 "$binary" man "$tree/usr/share/man/man1" > /dev/null
 gzip -9n "$tree"/usr/share/man/man1/*
+ln -s tako-sql.1.gz "$tree/usr/share/man/man1/trough-shell.1.gz"
 "$binary" completions bash > "$tree/usr/share/bash-completion/completions/tako"
 "$binary" completions zsh > "$tree/usr/share/zsh/vendor-completions/_tako"
 "$binary" completions fish > "$tree/usr/share/fish/vendor_completions.d/tako.fish"
