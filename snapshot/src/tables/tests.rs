@@ -66,13 +66,19 @@ async fn local_blocks_read_as_in_slatedb_and_damaged_ones_are_left_to_it() {
             }
         }
         assert_eq!(kinds.len(), 3, "values, merges and tombstones");
+        let tables = reader.tables.as_ref().expect("whole tables").levels.concat();
+        let copy = shared.copies.file(&tables[0].name).expect("a copy");
+        let reads_at_once = copy.read_at_once(0..1).is_some();
+        let mut answered = 0;
         for n in 1..300 {
             assert_eq!(text(&reader, &format!("k{n}")).await, Some(value(n)));
             // Some file systems cannot read without waiting.
             if let Some(found) = reader.get_at_once(&key(&format!("k{n}"))) {
                 assert_eq!(found, Some(record(5, &value(n))));
+                answered += 1;
             }
         }
+        assert!(!reads_at_once || 100 < answered, "{answered}");
         writer.close().await;
         node.close().await;
     }
