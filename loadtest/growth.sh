@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Shows what ten times the keys cost. Two single nodes get KEYS and ten times as many values of 100 bytes. Each
 # is loaded, read, restarted, moved to a new node, and emptied. Every key is verified before and after the move.
+# Writing ends when all records are in the store. Otherwise the smaller node would do its steps afterwards.
 #
 #   loadtest/growth.sh [KEYS]        default: 1000000
 #
@@ -48,6 +49,14 @@ await() {
     exit 1
 }
 ask() { "$compare" "$@" --keys "${keys[c]}" --value-bytes 100 "127.0.0.1:$(port 1)"; }
+write() { # LOAD
+    ask "$1"
+    for _ in $(seq 3000); do
+        [[ $(curl -sf "http://127.0.0.1:$(port 0)/metrics") == *$'\ntako_uncovered_records 0\n'* ]] && return
+        sleep 0.2
+    done
+    exit 1
+}
 restart() { stop_node && launch_node && await; }
 move() {
     configure && launch_node
@@ -61,6 +70,7 @@ seconds() { # COMMAND…
     figure=$((${EPOCHREALTIME//[.,]/} - began))e-6
 }
 rate() { figure=$(ask get --all-keys --filled --rounds 1 --seconds 2 2> /dev/null | awk 'END { print $4 }'); }
+processor() { figure=$(awk -v tick="$(getconf CLK_TCK)" '{ print ($14 + $15) / tick }' "/proc/${pids[${c}n$n]}/stat"); }
 memory() { figure=$(awk '/VmRSS/ { print $2 / 1024 }' "/proc/${pids[${c}n$n]}/status"); }
 stored() { figure=$(du -sm "$folder/$c/store" | cut -f1); }
 row() { # TITLE FIGURE…
@@ -77,7 +87,8 @@ for c in 0 1; do
     configure && launch coordinator c1 --config "$folder/$c-1.yaml" && launch_node && await
 done
 printf '| | %s keys | %s keys | ratio |\n|---|---|---|---|\n' "${keys[@]}"
-row 'set all, s' seconds ask set-all
+row 'set all, s' seconds write set-all
+row 'processor time of the node for that, s' processor
 row 'get all, s' seconds ask get-all
 for _ in 1 2 3 4 5; do row 'random gets per second' rate; done
 row 'memory, MiB' memory
@@ -87,4 +98,4 @@ n=2
 row 'move, s' seconds move
 for c in 0 1; do n=1 stop_node; done
 row 'get all at the new node, s' seconds ask get-all
-row 'delete all, s' seconds ask delete-all
+row 'delete all, s' seconds write delete-all
