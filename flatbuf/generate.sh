@@ -8,4 +8,10 @@ if [ "$found" != "flatc version 25.12.19" ]; then
     echo "flatc 25.12.19 is needed, found: $found" >&2
     exit 1
 fi
-flatc --rust -o src/generated schemas/record.fbs schemas/rpc.fbs schemas/siblings.fbs schemas/segment.fbs
+new="$(mktemp -d)"
+trap 'rm -rf "$new"' EXIT
+flatc --rust -o "$new" schemas/record.fbs schemas/rpc.fbs schemas/siblings.fbs schemas/segment.fbs
+# An unchanged file keeps its time. Otherwise cargo would rebuild most of Tako.
+for file in "$new"/*; do
+    cmp -s "$file" "src/generated/${file##*/}" || cp "$file" src/generated/
+done
