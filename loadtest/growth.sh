@@ -2,6 +2,7 @@
 # Shows what ten times the keys cost. Two single nodes get KEYS and ten times as many values of 100 bytes. Each
 # is loaded, read, restarted, moved to a new node, and emptied. Every key is verified before and after the move.
 # Writing ends when all records are in the store. Otherwise the smaller node would do its steps afterwards.
+# That adds up to one snapshot interval to both times, so also compare the processor time.
 #
 #   loadtest/growth.sh [KEYS]        default: 1000000
 #
