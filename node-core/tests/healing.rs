@@ -290,7 +290,6 @@ async fn a_journal_file_that_rots_is_found_at_run_time_and_what_it_held_is_writt
 async fn an_entry_that_only_the_rotten_file_held_is_fetched_from_another_replica() {
     let mut cluster =
         Cluster::new(&format!("journal: {{memory: 1MiB, disk: 64MiB}}\n{}", one_partition(3)));
-    cluster.journal_file_bytes = 1 << 20;
     cluster.start_all(&THREE).await;
     // More data than `journal.memory` allows, so the first records are only in the files.
     let value = "x".repeat(40_000);

@@ -130,7 +130,7 @@ async fn a_step_gathered_before_the_epoch_is_no_barrier() {
 async fn where_the_journal_stood_is_noted_when_the_last_write_of_a_lower_epoch_has_ended() {
     let disk = MemDisk::default();
     let mut cluster = Cluster::new(&format!("cache: {{disk: 0}}\n{}", BY_HAND.start()));
-    (cluster.disk, cluster.journal_file_bytes) = (Arc::new(disk.clone()), 1 << 20);
+    cluster.disk = Arc::new(disk.clone());
     cluster.start_all(&OLD).await;
     let (n1, p) = (cluster.node("n1").clone(), partition_of("k"));
     let (first, last) = (fresh("k", Kind::Value, "first"), fresh("k", Kind::Value, "last"));

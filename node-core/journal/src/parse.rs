@@ -5,9 +5,7 @@
 
 use tako_types::{ClusterId, Lsn};
 
-use crate::format::{
-    ALIGN, FILE_HEADER_BYTES, FileHeader, GROUP_HEADER_BYTES, GroupHeader, GroupKind,
-};
+use crate::format::{ALIGN, FILE_HEADER_BYTES, FileHeader, GroupHeader, GroupKind};
 
 /// Contents of one file.
 #[derive(Debug, Clone)]
@@ -56,10 +54,11 @@ pub(crate) fn parse(bytes: &[u8], file: u64, cluster: ClusterId) -> Result<Parse
         let reason = format!("{} bytes long, expected {}", bytes.len(), header.file_bytes);
         parsed.damage = Some((0, reason));
     }
+    let used = used_bytes(bytes);
     let mut previous = 0;
     while !parsed.sealed {
         let at = parsed.end;
-        let Some((offset, group)) = next_group(bytes, &parsed) else { break };
+        let Some((offset, group)) = next_group(bytes, used, &parsed) else { break };
         if offset != at {
             parsed.damage.get_or_insert((at, "a bad group is followed by an intact one".into()));
         } else if group.first_lsn != parsed.next_lsn || group.previous != previous {
@@ -80,16 +79,21 @@ pub(crate) fn parse(bytes: &[u8], file: u64, cluster: ClusterId) -> Result<Parse
             GroupKind::Entries => parsed.groups.push((offset, group)),
         }
     }
-    let behind = bytes.get(parsed.end as usize..).unwrap_or_default();
-    let nonzero = behind.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);
-    parsed.torn_end = parsed.end + nonzero;
+    parsed.torn_end = parsed.end.max(used);
     Ok(parsed)
 }
 
-/// The first intact group of this file at or after `parsed.end`.
-fn next_group(bytes: &[u8], parsed: &Parsed) -> Option<(u64, GroupHeader)> {
-    let last = (bytes.len() as u64).checked_sub(GROUP_HEADER_BYTES)?;
-    (parsed.end..=last).step_by(ALIGN as usize).find_map(|offset| {
+/// Offset after the last nonzero byte. A new file has megabytes of zeros, so whole blocks are compared first.
+fn used_bytes(mut bytes: &[u8]) -> u64 {
+    while let Some(rest) = bytes.strip_suffix(&[0; 4096]) {
+        bytes = rest;
+    }
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)
+}
+
+/// The first intact group of this file at or after `parsed.end`. None begins in the zeros after `used`.
+fn next_group(bytes: &[u8], used: u64, parsed: &Parsed) -> Option<(u64, GroupHeader)> {
+    (parsed.end..used).step_by(ALIGN as usize).find_map(|offset| {
         let group = GroupHeader::decode(bytes, offset, parsed.seed)?;
         let fits = group.file == parsed.header.file && parsed.next_lsn <= group.first_lsn;
         fits.then_some((offset, group))

@@ -331,8 +331,9 @@ impl Recovery<'_> {
         let handle = self.shared.disk.open(&path).map_err(fail)?;
         let length = usize::try_from(handle.len().map_err(fail)?)
             .map_err(|_| fail(io::ErrorKind::FileTooLarge.into()))?;
-        self.buffer.clear();
-        self.buffer.resize(length, 0);
+        if self.buffer.len() != length {
+            self.buffer = vec![0; length];
+        }
         handle.read_at(&mut self.buffer, 0).map_err(fail)?;
         let parsed = parse(&self.buffer, file, self.shared.options.cluster);
         Ok((handle, parsed))

@@ -22,7 +22,7 @@ use tako_flatbuf::{MemoryNetwork, NodeState, Record};
 use tako_journal::{Blocking, Disk, FsDisk, fault::MemDisk};
 use tako_node_core::{
     configuration::ConfigSource,
-    node::{JOURNAL_FILE_BYTES, Node, NodeOptions},
+    node::{Node, NodeOptions},
     proxy::{Proxy, ProxyOptions},
     replication::{QuorumClient, Read, RequestError, Write, Written},
 };
@@ -183,7 +183,8 @@ impl Cluster {
             nodes: BTreeMap::new(),
             clocks: BTreeMap::new(),
             disk: Arc::new(FsDisk),
-            journal_file_bytes: JOURNAL_FILE_BYTES,
+            // Each start fills two files with zeros. Tests of real processes use the full size.
+            journal_file_bytes: 1 << 20,
             runtime_clock: None,
             seeds: AtomicU64::new(1),
         }
@@ -194,7 +195,6 @@ impl Cluster {
     pub fn in_runtime_time(config: &str) -> Self {
         let mut cluster = Self::new(&format!("cache: {{disk: 0}}\n{config}"));
         cluster.disk = Arc::new(MemDisk::default());
-        cluster.journal_file_bytes = 1 << 20;
         cluster.runtime_clock = Some(Arc::new(RuntimeClock::new()));
         cluster
     }

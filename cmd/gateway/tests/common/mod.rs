@@ -17,7 +17,7 @@ use tako_gateway::{Gateway, GatewayOptions, TroughListeners};
 use tako_journal::{Blocking, FsDisk};
 use tako_node_core::{
     configuration::ConfigSource,
-    node::{JOURNAL_FILE_BYTES, Node, NodeOptions},
+    node::{Node, NodeOptions},
 };
 use tako_segments::{Launch, SegmentOptions, Segments, Sizes};
 use tako_snapshot::{Store, Upkeep};
@@ -232,7 +232,7 @@ async fn start_node(
         disk: Arc::new(FsDisk),
         blocking: Blocking::Threads,
         upkeep: Upkeep::default(),
-        journal_file_bytes: JOURNAL_FILE_BYTES,
+        journal_file_bytes: 1 << 20,
         memory_bytes: Some(1 << 28),
         healing_interval_min: HEALING_INTERVAL_MIN,
         segments: Some(segments.service()),

@@ -9,7 +9,7 @@ use tako_flatbuf::MemoryNetwork;
 use tako_journal::{Blocking, FsDisk};
 use tako_node_core::{
     configuration::ConfigSource,
-    node::{JOURNAL_FILE_BYTES, Node, NodeOptions},
+    node::{Node, NodeOptions},
 };
 use tako_sqlite::Script;
 use tako_types::{Clock, NodeId, SystemClock, limits::HEALING_INTERVAL_MIN};
@@ -51,7 +51,7 @@ async fn start_node(folder: &std::path::Path, clock: Arc<Ahead>) -> Arc<Node> {
         disk: Arc::new(FsDisk),
         blocking: Blocking::Threads,
         upkeep: tako_snapshot::Upkeep::default(),
-        journal_file_bytes: JOURNAL_FILE_BYTES,
+        journal_file_bytes: 1 << 20,
         memory_bytes: Some(1 << 28),
         healing_interval_min: HEALING_INTERVAL_MIN,
         segments: None,

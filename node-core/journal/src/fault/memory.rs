@@ -200,17 +200,18 @@ impl MemFile {
     pub(super) fn put(&self, bytes: &[u8], offset: u64) {
         let mut data = self.0.lock();
         let start = offset as usize;
-        if data.len() < start + bytes.len() {
-            data.resize(start + bytes.len(), 0);
-        }
+        lengthen(&mut data, start + bytes.len());
         data[start..start + bytes.len()].copy_from_slice(bytes);
     }
 
     pub(super) fn lengthen(&self, bytes: u64) {
-        let mut data = self.0.lock();
-        let length = data.len().max(bytes as usize);
-        data.resize(length, 0);
+        lengthen(&mut self.0.lock(), bytes as usize);
     }
+}
+
+/// Appends zeros up to `length`. In a debug build, `Vec::resize` would write them one by one.
+fn lengthen(data: &mut Vec<u8>, length: usize) {
+    data.append(&mut vec![0; length.saturating_sub(data.len())]);
 }
 
 impl DiskFile for MemFile {
