@@ -14,9 +14,6 @@ commands='cmd/tako/src/arguments.rs cmd/tako/src/command node-core/types/src/con
 step format 'Rust code is formatted by rustfmt'
 step_format() { cargo fmt --all --check; }
 
-step scripts 'scripts pass their linters'
-step_scripts() { .ci/scripts/check; }
-
 step rules 'each edit of tests/rules still matches the source code'
 step_rules() { tests/rules/run --check; }
 
@@ -33,16 +30,14 @@ step_generated() {
 }
 
 # Runs cargo with clippy as the compiler. Clippy also compiles the code, so one build serves lints and
-# tests.
+# tests. Panics name their line without debug information, too.
 linted() {
-    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS='-Dwarnings__CLIPPY_HACKERY__' "$@"
+    CARGO_PROFILE_DEV_DEBUG=false RUSTC_WORKSPACE_WRAPPER=clippy-driver \
+        CLIPPY_ARGS='-Dwarnings__CLIPPY_HACKERY__' "$@"
 }
 
 step build 'the program and all tests build without clippy warnings'
-step_build() {
-    linted cargo test --workspace --no-run
-    .ci/dependencies keep debug
-}
+step_build() { linted cargo test --workspace --no-run; }
 
 # Path of the simulator's program. It is an optimized build, because that runs many times as fast. Its
 # name has a checksum of all its sources, so it is rebuilt only after a change.
@@ -62,13 +57,15 @@ step_simulator() {
         return
     fi
     cargo build --release --package tako-sim
-    .ci/dependencies keep release
     mkdir -p target/tools/simulators
     # Delete simulators that were built more than a week ago.
     find target/tools/simulators/ -type f -mtime +7 -delete
     install target/release/tako-sim "$program.$$"
     mv "$program.$$" "$program"
 }
+
+step scripts 'scripts pass their linters' '' build
+step_scripts() { .ci/scripts/check; }
 
 step servers 'an S3 server and memcached clients for the tests' '' build
 step_servers() {
@@ -85,6 +82,9 @@ step_servers() {
     fi
     tests/clients/install
 }
+
+step share 'the builds are saved for other clones on this machine'
+step_share() { .ci/dependencies keep; }
 
 step tests 'all tests of the workspace'
 step_tests() {
