@@ -10,9 +10,8 @@
 #   loadtest/sql.sh
 #
 # ROUNDS=N (default: 3) and SECONDS_EACH=N (default: 5) set the length, VALUE_BYTES=N (default: 256) that of a row.
-# TAKO=PROGRAM replaces the program that is
-# otherwise built here. Peers that are not installed are skipped: `dqlite-benchmark` (Debian's go-dqlite) and
-# `litestream` (conda-forge). Needs wrk, curl and python3.
+# TAKO=PROGRAM replaces the program that is otherwise built here. Peers that are not installed are skipped:
+# dqlite (Debian's go-dqlite) and Litestream (conda-forge). Needs wrk, curl and python3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tako=$(realpath "${TAKO:-target/release/tako}")
@@ -115,30 +114,41 @@ END
     pids+=($!)
     until curl -sf "http://127.0.0.1:$proxy/readyz" > /dev/null; do sleep 0.1; done
 }
+# dqlite's benchmark begins before the other nodes vote, and commits on one disk until then. So only its last
+# seconds count, and all three nodes must vote before these.
 of_dqlite() { # CLIENTS; prints the number of commits and their median time
-    local one two three
+    local one two three port nodes=()
     read -r one two three < <(ports 3)
     rm -rf "$folder"/dqlite*
-    local all=127.0.0.1:$one,127.0.0.1:$two,127.0.0.1:$three nodes=()
-    dqlite-benchmark --dir "$folder/dqlite1" --db "127.0.0.1:$one" --driver --cluster "$all" --duration "$seconds" \
-        --workers "$1" --value-size "$VALUE_BYTES" > "$folder/dqlite.log" 2>&1 &
+    local all=127.0.0.1:$one,127.0.0.1:$two,127.0.0.1:$three
+    dqlite-benchmark --dir "$folder/dqlite1" --db "127.0.0.1:$one" --driver --cluster "$all" \
+        --duration $((seconds + 3)) --workers "$1" --value-size "$VALUE_BYTES" > "$folder/dqlite.log" 2>&1 &
     local driver=$!
-    sleep 1
     for port in $two $three; do
+        sleep 1
         dqlite-benchmark --dir "$folder/dqlite$port" --db "127.0.0.1:$port" --join "127.0.0.1:$one" \
             >> "$folder/dqlite.log" 2>&1 &
         nodes+=($!)
     done
-    until grep -q 'Benchmark done' "$folder/dqlite.log" || ! kill -0 "$driver" 2> /dev/null; do sleep 0.2; done
+    until [[ $(dqlite -s "127.0.0.1:$one" x .cluster | grep -c voter) == 3 ]] || ! kill -0 "$driver"; do
+        sleep 0.3
+    done
+    local voting
+    voting=$(date +%s%N)
+    while kill -0 "$driver" 2> /dev/null && ! grep -q 'Benchmark done' "$folder/dqlite.log"; do sleep 0.5; done
     kill "$driver" "${nodes[@]}" 2> /dev/null || true
-    python3 - "$folder/dqlite1" << 'END'
+    python3 - "$folder/dqlite1" "$voting" "$seconds" << 'END'
 import pathlib, statistics, sys
-times = []
+commits = []
 for file in pathlib.Path(sys.argv[1]).glob("*/results/*exec*"):
     # After a summary, each line has the time of a commit and how long it took.
     rows = (line.split() for line in file.read_text().splitlines())
-    times += [float(row[1]) for row in rows if len(row) == 2 and len(row[0]) > 15]
-print(len(times), round(statistics.median(times), 2) if times else "-")
+    commits += [(int(row[0]), float(row[1])) for row in rows if len(row) == 2 and len(row[0]) > 15]
+since = max(commits)[0] - int(sys.argv[3]) * 10**9
+if since < int(sys.argv[2]):
+    sys.exit("sql: dqlite's nodes did not vote in time; run this again")
+times = [millis for at, millis in commits if since <= at]
+print(len(times), round(statistics.median(times), 2))
 END
 }
 
@@ -147,8 +157,36 @@ of_tako() { # PORT CLIENTS; begins with an empty database, as the peers do
     curl -sf "http://127.0.0.1:$1/sql/bench" -d "$TABLE" > /dev/null
     wrk -t1 -c"$2" -d"$seconds" -s "$folder/commit.lua" "http://127.0.0.1:$1/sql/bench" | tail -n 1
 }
-show() { # NAME 'COUNT MEDIAN'
-    printf '%-36s %6d/s  p50 %s ms\n' "$1" $((${2% *} / seconds)) "${2#* }"
+# Runs a command that prints a count and a median time, shows its figures, and keeps them for `ratio`.
+measure() { # NAME COMMAND…
+    local figures
+    figures=$("${@:2}")
+    printf '%-36s %6d/s  p50 %s ms\n' "$1" $((${figures% *} / seconds)) "${figures#* }"
+    echo "$figures" >> "$folder/figures of $1"
+}
+# Prints the median of the rounds' ratios, with the lowest and the highest.
+ratio() { # rate|p50 NAME OTHER
+    [[ -e "$folder/figures of $3" ]] || return 0
+    paste "$folder/figures of $2" "$folder/figures of $3" |
+        awk -v of="$1" '{ print (of == "rate" ? $1 / $3 : $2 / $4) }' | sort -g |
+        awk -v title="$1 of $2, over $3" '{ all[NR] = $1 } END {
+            median = (all[int((NR + 1) / 2)] + all[int(NR / 2) + 1]) / 2
+            printf "%s: %.2f (%.2f to %.2f)\n", title, median, all[1], all[NR] }'
+}
+of_sqlite() {
+    rm -f "$folder"/file.db*
+    python3 "$folder/commit.py" sqlite "$folder/file.db" "$seconds" 2> /dev/null
+}
+# Waits for Tako's steps, which would slow the next peer down.
+await_steps() {
+    local port
+    for port in $http1 $http2 $http3; do
+        for _ in $(seq 300); do
+            [[ $(curl -sf "http://127.0.0.1:$port/metrics") != *$'\ntako_uncovered_records 0\n'* ]] || break
+            sleep 0.2
+        done
+    done
+    sleep 1
 }
 changes() { # HTTP PORT
     curl -sf "http://127.0.0.1:$1/metrics" | awk '$1 == "tako_changes_made_total" { print $2 }'
@@ -158,21 +196,27 @@ start_tako
 curl -sf "http://127.0.0.1:$proxy/sql/bench" -d "$TABLE" > /dev/null
 # The writer is the node that makes the changes.
 read -r _ writer direct < <(for n in 1 2 3; do port=http$n && echo "$(changes "${!port}") n$n ${!port}"; done | sort -rn)
+has_dqlite=$(! there dqlite-benchmark || echo yes)
 for round in $(seq "$rounds"); do
     echo "== commits of one row, round $round"
-    show 'Tako, 1 client' "$(of_tako "$direct" 1)"
-    show 'Tako, 1 client, through a proxy' "$(of_tako "$proxy" 1)"
-    show 'Tako, 64 clients' "$(of_tako "$direct" 64)"
-    show 'Tako, 64 clients, through a proxy' "$(of_tako "$proxy" 64)"
-    # Tako's last steps must not slow the peers down.
-    sleep 12
-    rm -f "$folder"/file.db*
-    show 'SQLite, one disk, 1 client' "$(python3 "$folder/commit.py" sqlite "$folder/file.db" "$seconds" 2> /dev/null)"
-    if there dqlite-benchmark; then
-        show 'dqlite, 1 client' "$(of_dqlite 1)"
-        show 'dqlite, 16 clients' "$(of_dqlite 16)"
+    # The machine's speed varies, so Tako runs right after the peer that it is compared with.
+    if [[ -n $has_dqlite ]]; then
+        measure 'dqlite, 16 clients' of_dqlite 16
+        measure 'dqlite, 1 client' of_dqlite 1
     fi
+    measure 'Tako, 1 client' of_tako "$direct" 1
+    measure 'Tako, 1 client, through a proxy' of_tako "$proxy" 1
+    await_steps
+    measure 'SQLite, one disk, 1 client' of_sqlite
+    measure 'Tako, 64 clients' of_tako "$direct" 64
+    measure 'Tako, 64 clients, through a proxy' of_tako "$proxy" 64
+    await_steps
 done
+echo '== ratios: the median of the rounds, and their range'
+ratio p50 'Tako, 1 client' 'dqlite, 1 client'
+ratio p50 'Tako, 1 client, through a proxy' 'dqlite, 1 client'
+ratio rate 'Tako, 64 clients' 'dqlite, 16 clients'
+ratio rate 'Tako, 64 clients' 'SQLite, one disk, 1 client'
 
 echo '== commits that were answered and are lost after the writer and its disk are gone'
 count_rows() {
