@@ -128,9 +128,9 @@ impl Segments {
         self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        script: &Script,
+        script: Script,
     ) -> Result<Answer, SegmentError> {
-        let call = Call { script: script.clone(), ticket: Some(rand::random()), ..Call::of(id) };
+        let call = Call { script, ticket: Some(rand::random()), ..Call::of(id) };
         self.send(client, id, call, Bytes::new()).await
     }
 

@@ -233,7 +233,7 @@ impl Segments {
             let reads_only = std::mem::replace(&mut script.is_read_only, true);
             let read = match &self.pool {
                 Some(_) => self.read_here(client, id, script.clone()).await,
-                None => self.forward(client, id, &script).await,
+                None => self.forward(client, id, script.clone()).await,
             };
             match read {
                 Err(SegmentError::Script(ScriptError::Writes)) if may_write && !reads_only => {
@@ -242,7 +242,7 @@ impl Segments {
                 read => return read,
             }
         }
-        self.forward(client, id, &script).await
+        self.forward(client, id, script).await
     }
 
     /// Reads the whole database as an SQLite file.

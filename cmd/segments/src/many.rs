@@ -255,7 +255,7 @@ impl Gatherer<'_> {
         let _turn = self.singles.acquire().await;
         let mut tries = 1;
         let read = loop {
-            match self.segments.forward(self.client, &id, &self.script).await {
+            match self.segments.forward(self.client, &id, self.script.clone()).await {
                 Err(SegmentError::Unavailable(_)) if tries < SINGLE_TRIES => tries += 1,
                 read => break read,
             }

@@ -9,10 +9,12 @@
 mod params;
 mod prepared;
 mod results;
+mod together;
 
 use std::{
     cell::RefCell,
     io,
+    ops::Not,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -74,20 +76,25 @@ pub struct Script {
     /// Parameters: an array for `?`, an object for `:name`; `null` for none. A blob is `{"base64": "…"}`.
     pub params: Value,
     /// Refuses statements that write.
+    #[serde(skip_serializing_if = "Not::not")]
     pub is_read_only: bool,
     /// Format of the rows.
     pub format: Format,
     /// Identifies the request, so that a repeated one is not run again.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Milliseconds that the script may take.
     pub time_millis: u64,
     /// The present time, in seconds since 1970.
     pub now_seconds: i64,
     /// Runs only if there is no database yet, and makes one even if it writes nothing.
+    #[serde(skip_serializing_if = "Not::not")]
     pub is_first: bool,
     /// Runs on an empty database, which is dropped afterwards.
+    #[serde(skip_serializing_if = "Not::not")]
     pub is_trial: bool,
     /// Leaves foreign keys unchecked, as clients of Trough expect.
+    #[serde(skip_serializing_if = "Not::not")]
     pub ignores_foreign_keys: bool,
 }
 
@@ -132,6 +139,15 @@ pub enum ScriptError {
 /// Limits the memory of SQLite in this process.
 pub fn set_memory_limit(bytes: u64) {
     vfs::limit_heap(i64::try_from(bytes).unwrap_or(i64::MAX));
+}
+
+/// The transaction under way.
+#[derive(Default)]
+struct Transaction {
+    /// True if it holds several scripts (`together.rs`).
+    is_shared: bool,
+    /// True if the connection may behave differently afterwards.
+    changes_connection: bool,
 }
 
 /// A database with its connection; see the module.
@@ -219,21 +235,37 @@ impl Session {
         script: &Script,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<Summary, ScriptError> {
+        self.transact(script, script.time_millis, |session, transaction| {
+            session.run_script(script, sink, transaction)
+        })
+    }
+
+    /// Runs `work` as one transaction, with the settings of `script`.
+    fn transact<T>(
+        &mut self,
+        script: &Script,
+        time_millis: u64,
+        work: impl FnOnce(&Self, &mut Transaction) -> Result<T, Failure>,
+    ) -> Result<T, ScriptError> {
         if self.is_stale {
             *self = Self::connect(self.database.clone(), self.limits, true)
                 .map_err(|error| judged(&error, 0))?;
         }
         self.database.lock().set_read_only(script.is_read_only);
-        let ends = self.begun.elapsed() + Duration::from_millis(script.time_millis);
+        let ends = self.begun.elapsed() + Duration::from_millis(time_millis);
         self.ends_micros.store(ends.as_micros() as u64, Ordering::Relaxed);
-        let mut changes_connection = false;
+        let mut transaction = Transaction::default();
         let checks = !script.ignores_foreign_keys;
         let set = self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, checks);
         set.map_err(|error| judged(&error, 0))?;
-        let done = self.run_in_transaction(script, sink, &mut changes_connection);
+        let done = match script.is_read_only {
+            true => work(self, &mut transaction),
+            false => self.begin_and_commit(|| work(self, &mut transaction)),
+        };
+        let mut changes_connection = transaction.changes_connection;
         self.ends_micros.store(u64::MAX, Ordering::Relaxed);
         let mut done = done.map_err(|error| match error {
-            Failure::Sqlite(error) => judged(&error, script.time_millis),
+            Failure::Sqlite(error) => judged(&error, time_millis),
             Failure::Script(error) => error,
         });
         if !self.connection.is_autocommit() && self.connection.execute_batch("ROLLBACK").is_err() {
@@ -247,24 +279,25 @@ impl Session {
         done
     }
 
-    fn run_in_transaction(
-        &self,
-        script: &Script,
-        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-        changes_connection: &mut bool,
-    ) -> Result<Summary, Failure> {
-        if script.is_read_only {
-            return self.run_statements(script, sink, changes_connection);
-        }
+    fn begin_and_commit<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
         self.connection.prepare_cached("BEGIN IMMEDIATE")?.raw_execute()?;
-        let summary = match &script.key {
-            None => self.run_statements(script, sink, changes_connection)?,
-            Some(key) => self.run_once(script, key, sink, changes_connection)?,
-        };
+        let done = work()?;
         // A commit that is interrupted could have happened, although the script fails.
         self.ends_micros.store(u64::MAX, Ordering::Relaxed);
         self.connection.prepare_cached("COMMIT")?.raw_execute()?;
-        Ok(summary)
+        Ok(done)
+    }
+
+    fn run_script(
+        &self,
+        script: &Script,
+        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+        transaction: &mut Transaction,
+    ) -> Result<Summary, Failure> {
+        match &script.key {
+            Some(key) if !script.is_read_only => self.run_once(script, key, sink, transaction),
+            _ => self.run_statements(script, sink, transaction),
+        }
     }
 
     /// Runs a request with a key, unless it was run before.
@@ -273,7 +306,7 @@ impl Session {
         script: &Script,
         key: &str,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-        changes_connection: &mut bool,
+        transaction: &mut Transaction,
     ) -> Result<Summary, Failure> {
         self.connection.execute_batch(REQUESTS)?;
         let body = digest(script);
@@ -297,7 +330,7 @@ impl Session {
             }
             sink(piece)
         };
-        let summary = self.run_statements(script, &mut kept, changes_connection)?;
+        let summary = self.run_statements(script, &mut kept, transaction)?;
         let answer = Some(answer).filter(|answer| answer.len() <= KEPT_ANSWER_BYTES_MAX);
         let now = script.now_seconds;
         self.connection.prepare_cached(FORGET)?.execute([now - REMEMBERED_SECONDS])?;
@@ -311,7 +344,7 @@ impl Session {
         &self,
         script: &Script,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-        changes_connection: &mut bool,
+        transaction: &mut Transaction,
     ) -> Result<Summary, Failure> {
         let mut kept = self.kept.borrow_mut();
         kept.begin_script();
@@ -324,7 +357,10 @@ impl Session {
         let mut inserts = false;
         for (at, sql) in statements.iter().enumerate() {
             let (prepared, findings) = kept.prepare(&self.connection, &self.guard, sql, may_repeat);
-            *changes_connection |= findings.changes_connection;
+            transaction.changes_connection |= findings.changes_connection;
+            if transaction.is_shared && findings.is_special && findings.transaction.is_none() {
+                return Err(together::apart());
+            }
             inserts |= findings.inserts;
             if let Some(refusal) = findings.refusal {
                 return Err(ScriptError::Sql(refusal).into());

@@ -4,15 +4,15 @@ use crate::database::{Pages, split_file};
 const LIMITS: Limits =
     Limits { database_bytes: 1 << 24, changed_bytes: 1 << 24, value_bytes: 1 << 20 };
 
-fn empty() -> Session {
+pub(super) fn empty() -> Session {
     Session::open(Database::new(0, 0, Pages::new(), &LIMITS), LIMITS).expect("opened")
 }
 
-fn script(sql: &str) -> Script {
+pub(super) fn script(sql: &str) -> Script {
     Script { sql: sql.into(), time_millis: 10_000, ..Script::default() }
 }
 
-fn run(session: &mut Session, script: &Script) -> Result<String, ScriptError> {
+pub(super) fn run(session: &mut Session, script: &Script) -> Result<String, ScriptError> {
     let mut out = Vec::new();
     session.run(script, &mut |piece| {
         out.extend_from_slice(piece);
@@ -21,7 +21,7 @@ fn run(session: &mut Session, script: &Script) -> Result<String, ScriptError> {
     Ok(String::from_utf8(out).expect("text"))
 }
 
-fn ok(session: &mut Session, sql: &str) -> String {
+pub(super) fn ok(session: &mut Session, sql: &str) -> String {
     run(session, &script(sql)).unwrap_or_else(|error| panic!("{sql}: {error}"))
 }
 

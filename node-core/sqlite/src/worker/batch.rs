@@ -69,7 +69,13 @@ impl Batch {
 
     /// Runs scripts that may write, up to the first long one.
     pub(super) fn write(&mut self, session: &mut Result<Session, ScriptError>, all: Vec<Script>) {
-        for script in all {
+        if let Ok(session) = session {
+            for rows in session.run_together(&all, self.begun.is_some()) {
+                self.end.results.push(Queried::Rows(rows.len()));
+                self.rows.extend(rows);
+            }
+        }
+        for script in all.into_iter().skip(self.end.results.len()) {
             self.run(session, script, SHORT_WRITE);
             let changed = session.as_ref().map_or(0, |it| it.database().lock().changed_bytes());
             let is_long = self.end.results.last() == Some(&Queried::Long);
