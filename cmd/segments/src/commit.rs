@@ -31,7 +31,7 @@ use crate::{
     Answer, Rows, SegmentError, SegmentId, Segments, TRIES,
     collect::is_usable,
     deadline, detach,
-    head::{Committed, apply, sign},
+    head::{apply, sign},
     image::Image,
     load,
     parts::{self, write},
@@ -39,7 +39,6 @@ use crate::{
     runs::{self, Load},
     unchanged,
     upkeep::Upkeep,
-    work_on_pages,
 };
 
 /// Most scripts that wait for a segment. More are refused.
@@ -75,7 +74,6 @@ pub(crate) struct Base {
     /// `None` if there is no segment yet.
     pub(crate) version: Option<Version>,
     pub(crate) head: SegmentHead,
-    pub(crate) committed: Committed,
     pub(crate) last: Option<LastCommit>,
 }
 
@@ -83,7 +81,7 @@ impl Base {
     /// The version that a majority holds.
     pub(crate) async fn load(client: &QuorumClient, id: &SegmentId) -> Result<Self, SegmentError> {
         let (version, head) = load(client, id).await?;
-        Ok(Self { version, head, committed: Committed::default(), last: None })
+        Ok(Self { version, head, last: None })
     }
 }
 
@@ -139,7 +137,7 @@ impl Segments {
     ) {
         let (mut base, mut upkeep) = (None, Upkeep::default());
         loop {
-            let wait = self.patience(&client, base.as_ref());
+            let wait = self.patience(&client, base.as_ref(), &upkeep);
             let received = tokio::select! {
                 biased;
                 ended = upkeep.ended() => {
@@ -228,7 +226,7 @@ impl Segments {
         let Some(pool) = &self.pool else {
             return Err(SegmentError::Unavailable("this process runs no SQL".into()));
         };
-        let Base { version, mut head, mut committed, last } = match base.take() {
+        let Base { version, mut head, last } = match base.take() {
             Some(base) => base,
             None => Base::load(client, id).await?,
         };
@@ -281,23 +279,18 @@ impl Segments {
         let spill = runs::spill(client, id, &mut head, &self.sizes);
         let (ran, prepared, spilled) = tokio::join!(biased; run, prepare, spill);
         spilled?;
-        let Ran { mut changes, page_bytes, count, .. } = ran;
+        let Ran { changes, page_bytes, count, .. } = ran;
         let is_new = makes_it && results.first().is_some_and(Result::is_ok);
         if changes.is_empty() && !is_new && head.parts.len() == runs_before {
             let (now, _) = load(client, id).await?;
             if now != version {
                 return Ok(Outcome::Again);
             }
-            *base = Some(Base { version, head, committed, last: None });
+            *base = Some(Base { version, head, last: None });
             return Ok(Outcome::Done(version));
         }
-        changes.retain(|number, _| *number <= count);
         if !changes.is_empty() {
-            (head, committed) = work_on_pages(changes.len() * page_bytes, move || {
-                apply(&mut head, &mut committed, page_bytes, count, changes)
-                    .map(|()| (head, committed))
-            })
-            .await??;
+            apply(&mut head, page_bytes, count, changes)?;
         }
         let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
         if longest.min(HEAD_SLACK * self.sizes.head_bytes) < runs::head_bytes(&head) {
@@ -336,7 +329,7 @@ impl Segments {
             None => Ok(Outcome::Again),
             Some(version) => {
                 let last = Some(LastCommit { at: Instant::now(), prepared: rounds.first });
-                *base = Some(Base { version: Some(version), head, committed, last });
+                *base = Some(Base { version: Some(version), head, last });
                 Ok(Outcome::Done(Some(version)))
             }
         }

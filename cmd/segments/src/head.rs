@@ -1,79 +1,41 @@
-//! Packs pages into the head of a segment.
-//!
-//! Invariant: a patch is made only of a page that the same writer committed before, with no other writer in
-//! between. So the segment's runs have the content that the patch needs.
-
-use std::sync::atomic::{AtomicUsize, Ordering};
+//! Puts changed pages into the head of a segment, and signs it.
 
 use bytes::Bytes;
 use tako_flatbuf::SegmentHead;
-use tako_sqlite::{Pages, change_bytes, overlay, patch_between};
+use tako_sqlite::{Packed, change_bytes, overlay, shorten_patch};
 use tako_types::limits::SEGMENT_WRITERS_MAX;
 
-use crate::SegmentError;
-
-/// Most bytes of [`Committed`] pages of one segment, and of all in this process.
-const KEPT_BYTES_MAX: usize = 16 << 20;
-const ALL_KEPT_BYTES_MAX: usize = 64 << 20;
-static ALL_KEPT_BYTES: AtomicUsize = AtomicUsize::new(0);
-
-/// Pages that a writer committed lately. Their next changes are stored as patches.
-#[derive(Default)]
-pub(crate) struct Committed {
-    pages: Pages,
-    bytes: usize,
-}
-
-impl Committed {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.pages.is_empty()
-    }
-
-    fn add(&mut self, changes: Pages, page_bytes: usize, count: u32) {
-        self.pages.extend(changes);
-        drop(self.pages.split_off(&count.saturating_add(1)));
-        ALL_KEPT_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.bytes = self.pages.len() * page_bytes;
-        let others = ALL_KEPT_BYTES.fetch_add(self.bytes, Ordering::Relaxed);
-        if KEPT_BYTES_MAX < self.bytes || ALL_KEPT_BYTES_MAX < others + self.bytes {
-            *self = Self::default();
-        }
-    }
-}
-
-impl Drop for Committed {
-    fn drop(&mut self) {
-        ALL_KEPT_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
+use crate::{SegmentError, image::unpack_page};
 
 /// Makes changed pages part of a head. `count` is the number of pages afterwards.
 pub(crate) fn apply(
     head: &mut SegmentHead,
-    committed: &mut Committed,
     page_bytes: usize,
     count: u32,
-    changes: Pages,
+    changes: Packed,
 ) -> Result<(), SegmentError> {
     let mut merged = Vec::with_capacity(head.pages.len() + changes.len());
     let mut old = std::mem::take(&mut head.pages).into_iter().peekable();
-    for (number, page) in &changes {
-        while let Some(kept) = old.next_if(|(kept, _)| kept < number) {
+    for (number, mut page) in changes {
+        while let Some(kept) = old.next_if(|(kept, _)| *kept < number) {
             merged.push(kept);
         }
-        let mut patch = committed.pages.get(number).and_then(|before| patch_between(before, page));
-        if let Some((_, older)) = old.next_if(|(replaced, _)| replaced == number) {
-            patch = patch.map(|patch| overlay(&older, &patch));
+        if let Some((_, older)) = old.next_if(|(replaced, _)| *replaced == number) {
+            page = overlay(&older, &page);
         }
-        let patch = patch.filter(|patch| !is_worn(patch, page_bytes));
-        merged.push((*number, patch.map_or_else(|| pack(page), Ok)?));
+        if is_worn(&page, page_bytes) {
+            page = match shorten_patch(&page, page_bytes) {
+                Some(patch) => patch,
+                None => pack(&unpack_page(number, &page, page_bytes)?)?,
+            };
+        }
+        merged.push((number, page));
     }
     merged.extend(old);
     merged.retain(|(number, _)| *number <= count);
     head.pages = merged;
     head.page_bytes = u32::try_from(page_bytes).unwrap_or(0);
     head.page_count = count;
-    committed.add(changes, page_bytes, count);
     Ok(())
 }
 
@@ -101,16 +63,15 @@ mod tests {
     use super::*;
     use crate::image::Image;
 
-    fn pages(numbers: &[u32], byte: u8) -> Pages {
-        numbers.iter().map(|number| (*number, vec![byte; 512].into())).collect()
+    fn pages(numbers: &[u32], byte: u8) -> Packed {
+        numbers.iter().map(|number| (*number, pack(&[byte; 512]).expect("packed"))).collect()
     }
 
     #[test]
     fn changed_pages_take_the_place_of_old_ones() {
         let mut head = SegmentHead::default();
-        let committed = &mut Committed::default();
-        apply(&mut head, committed, 512, 5, pages(&[1, 2, 5], 1)).expect("packed");
-        apply(&mut head, committed, 512, 4, pages(&[1, 3], 2)).expect("packed");
+        apply(&mut head, 512, 5, pages(&[1, 2, 5], 1)).expect("packed");
+        apply(&mut head, 512, 4, pages(&[1, 3], 2)).expect("packed");
         let numbers: Vec<u32> = head.pages.iter().map(|(number, _)| *number).collect();
         assert_eq!(numbers, [1, 2, 3], "page 5 is beyond the end");
         let pages =
@@ -119,15 +80,20 @@ mod tests {
     }
 
     #[test]
-    fn a_small_change_is_a_patch_unless_its_page_was_cut_off_in_between() {
-        let (mut head, committed) = (SegmentHead::default(), &mut Committed::default());
-        apply(&mut head, committed, 512, 2, pages(&[1, 2], 1)).expect("packed");
-        apply(&mut head, committed, 512, 1, Pages::new()).expect("packed");
-        head.pages.clear();
-        apply(&mut head, committed, 512, 2, pages(&[1, 2], 1)).expect("packed");
-        let are_patches: Vec<_> =
-            head.pages.iter().map(|(_, page)| tako_sqlite::is_patch(page)).collect();
-        assert_eq!(are_patches, [true, false]);
+    fn a_page_that_changes_again_and_again_stays_short_also_if_a_run_has_the_rest() {
+        for mut head in [
+            SegmentHead::default(),
+            SegmentHead { pages: Vec::from_iter(pages(&[1], 1)), ..SegmentHead::default() },
+        ] {
+            for byte in 0..200 {
+                let patch = [b"P\0\0\0\0\0\x10\0\x10", &[byte; 16][..]].concat();
+                apply(&mut head, 512, 1, Packed::from([(1, patch.into())])).expect("packed");
+                assert!(!is_worn(&head.pages[0].1, 512));
+            }
+            let whole = overlay(&pages(&[1], 1)[&1], &head.pages[0].1);
+            let page = unpack_page(1, &whole, 512).expect("whole");
+            assert_eq!([page[15], page[16], page[31], page[32]], [1, 199, 199, 1]);
+        }
     }
 
     #[test]

@@ -66,7 +66,6 @@ use self::{
     call::Rest,
     collect::{Named, is_usable},
     commit::Job,
-    head::Committed,
     image::Image,
     pool::Pool,
     read::ReadJob,
@@ -280,7 +279,14 @@ impl Segments {
             head = off_the_runtime(move || {
                 let (page_bytes, pages) = split_file(&bytes).map_err(SegmentError::Invalid)?;
                 let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
-                head::apply(&mut head, &mut Committed::default(), page_bytes, count, pages)?;
+                let packed =
+                    pages.into_iter().map(|(number, page)| Ok((number, head::pack(&page)?)));
+                head::apply(
+                    &mut head,
+                    page_bytes,
+                    count,
+                    packed.collect::<Result<_, SegmentError>>()?,
+                )?;
                 Ok::<_, SegmentError>(head)
             })
             .await??;

@@ -8,14 +8,13 @@
 //! So a snapshot step that has a head also has its parts, or leaves the head out
 //! (node-core, `snapshotter/segments.rs`).
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tako_flatbuf::{
     ChangeOutcome, Condition, Record, RecordHead, SEGMENT_INDEX_FLAG, SegmentHead, SegmentIndex,
 };
 use tako_node_core::replication::{Change, QuorumClient, Read};
+pub(crate) use tako_sqlite::Packed;
 use tako_sqlite::ScriptError;
 use tako_types::{Kind, StoredKey, Version};
 
@@ -25,9 +24,6 @@ use crate::{SegmentError, SegmentId, deadline};
 const PART_TRIES: usize = 3;
 /// Parts that are written or deleted at once.
 pub(crate) const AT_ONCE: usize = 8;
-
-/// Compressed pages by number.
-pub(crate) type Packed = BTreeMap<u32, Bytes>;
 
 /// The pages of a part; `None` if it is gone, because a newer head dropped it.
 pub(crate) async fn read_pages(

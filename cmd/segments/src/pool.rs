@@ -16,7 +16,7 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::select_all;
-use tako_sqlite::{Format, Limits, Pages, Script, ScriptError, worker::Order};
+use tako_sqlite::{Format, Limits, Packed, Script, ScriptError, worker::Order};
 use tako_types::{Version, limits::SEGMENT_BYTES_MAX};
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
@@ -34,7 +34,7 @@ const LONG_PROCESSES: usize = 8;
 const REDUCE_PROCESSES: usize = 4;
 /// Time that a batch of short scripts may take, in milliseconds. SQLite stops most long ones far sooner.
 const BATCH_MILLIS: u64 = 2_000;
-/// Longest database that a process holds whole.
+/// Longest database that a process opens whole.
 const WHOLE_BYTES_MAX: u64 = 16 << 20;
 /// Longest text or blob in a database.
 const VALUE_BYTES_MAX: i32 = 8 << 20;
@@ -100,7 +100,7 @@ pub(crate) struct Ran {
     /// The rows of the first scripts; `None` for one that needs [`Lane::Long`]. The others did not run.
     pub(crate) results: Vec<Option<Result<Bytes, SegmentError>>>,
     /// Pages that they changed, the size of a page, and the number of pages.
-    pub(crate) changes: Pages,
+    pub(crate) changes: Packed,
     pub(crate) page_bytes: usize,
     pub(crate) count: u32,
 }
@@ -312,8 +312,9 @@ impl Lease {
         let is_kept = self.writer(id).is_some_and(|session| {
             session.version = version;
             let changed = session.changed.len() as u64 * session.page_bytes;
-            // A database that was held whole may have grown too long for that.
-            let is_short = session.reader.is_some() || session.bytes <= WHOLE_BYTES_MAX;
+            // A database that was opened whole may grow by as much as a long one may change.
+            let is_short =
+                session.reader.is_some() || session.bytes <= WHOLE_BYTES_MAX + CHANGED_BYTES_MAX;
             version.is_some() && changed <= CHANGED_BYTES_MAX && is_short
         });
         if !is_kept {

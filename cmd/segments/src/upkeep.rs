@@ -20,7 +20,6 @@ use crate::{
     SegmentError, SegmentId, Segments, TRIES,
     collect::is_usable,
     commit::{Base, SETTLE_PAUSE},
-    head::Committed,
     parts::{self, write},
     runs::{self, Load, Merge, Sizes},
     unchanged,
@@ -95,9 +94,14 @@ async fn result_of<T>(task: Option<&mut JoinHandle<T>>) -> Result<T, String> {
 
 impl Segments {
     /// Time to wait for the next script: until the first dropped part may be deleted, but at least [`IDLE`].
-    pub(crate) fn patience(&self, client: &QuorumClient, base: Option<&Base>) -> Duration {
-        // The committed pages leave memory first.
-        let base = base.filter(|base| base.committed.is_empty());
+    pub(crate) fn patience(
+        &self,
+        client: &QuorumClient,
+        base: Option<&Base>,
+        upkeep: &Upkeep,
+    ) -> Duration {
+        // A crowded segment first merges the runs that it has kept.
+        let base = base.filter(|_| upkeep.load == Load::Light);
         let dropped = base.iter().flat_map(|base| &base.head.dropped).map(|part| part.micros).min();
         let due = dropped.map(|since| since.saturating_add(self.sizes.dropped_micros));
         let left = due.map_or(0, |due| due.saturating_sub(client.clock().now_micros()));
@@ -147,9 +151,6 @@ impl Segments {
         upkeep: &mut Upkeep,
     ) -> bool {
         upkeep.load = Load::Light;
-        if let Some(base) = base {
-            base.committed = Committed::default();
-        }
         if std::mem::take(&mut upkeep.is_ahead)
             && let Some(ahead) = base.take()
         {
@@ -240,7 +241,7 @@ impl Segments {
             }
         };
         for _ in 0..TRIES {
-            let Base { version, mut head, committed, .. } = match base.take() {
+            let Base { version, mut head, .. } = match base.take() {
                 Some(base) => base,
                 None => match Base::load(client, id).await {
                     Ok(base) => base,
@@ -256,17 +257,16 @@ impl Segments {
             }
             if head.parts.iter().any(|part| part.id == made.id) {
                 // An earlier try did it, though its outcome was unknown.
-                *base = Some(Base { version, head, committed, last: None });
+                *base = Some(Base { version, head, last: None });
                 return;
             }
             if !self.apply_merge(client, id, &mut head, &merge, made).await {
                 // Another node merged these runs, or the whole segment was replaced.
-                *base = Some(Base { version, head, committed, last: None });
+                *base = Some(Base { version, head, last: None });
                 let _ = parts::delete(client, id, made.id, made.is_index).await;
                 return;
             }
-            self.write_tidied(client, id, Base { version, head, committed, last: None }, base)
-                .await;
+            self.write_tidied(client, id, Base { version, head, last: None }, base).await;
             if base.is_some() {
                 if merge.drops_index()
                     && let Some(pool) = &self.pool
@@ -283,7 +283,7 @@ impl Segments {
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        Base { version: old, head, committed, .. }: Base,
+        Base { version: old, head, .. }: Base,
         base: &mut Option<Base>,
     ) {
         let value = Some(head.encode());
@@ -295,6 +295,6 @@ impl Segments {
         if let Some(pool) = &self.pool {
             pool.lease_to_write(id).await.follow(id, old, new).await;
         }
-        *base = new.map(|version| Base { version: Some(version), head, committed, last: None });
+        *base = new.map(|version| Base { version: Some(version), head, last: None });
     }
 }

@@ -6,18 +6,24 @@
 //! ```
 //! Pages that no transaction has written are zeros, as in a sparse file.
 //!
+//! Invariant: a change is a patch only if the caller took the page before, and it was not cut off since. So the
+//! caller has stored the content that the patch needs. Other pages may be zeros or leftovers that nobody keeps.
+//!
 //! A large database is not held whole. Its pages come from a [`PageSource`] when SQLite reads them, and
 //! later leave memory again. Only pages that were changed here always stay.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     io,
     sync::Arc,
 };
 
 use foldhash::fast::FixedState;
 
-use crate::Limits;
+use crate::{
+    Limits,
+    packed::{Packed, pack_page, patch_between},
+};
 
 /// The content of one page.
 pub type Page = Arc<[u8]>;
@@ -73,8 +79,10 @@ pub struct Database {
     written: Pages,
     /// Number of pages that the transaction under way sees.
     count_now: u32,
-    /// Pages that were committed since the last [`Self::take_changes`].
-    changed: BTreeSet<u32>,
+    /// Pages that were committed since the last [`Self::take_changes`], each with the content that was taken before.
+    changed: BTreeMap<u32, Option<Page>>,
+    /// Pages that [`Self::take_changes`] has returned.
+    taken: HashSet<u32, FixedState>,
     /// Most bytes that the database may have.
     bytes_max: u64,
     /// Most bytes of pages that a transaction may write.
@@ -128,11 +136,20 @@ impl Database {
         self.count
     }
 
-    /// Returns the pages that were committed since the last call. Pages beyond the end are left out.
-    pub fn take_changes(&mut self) -> Pages {
-        let changed = std::mem::take(&mut self.changed);
-        let held = |number: u32| Some((number, self.held.get(&number)?.clone()));
-        changed.into_iter().filter_map(held).collect()
+    /// Returns the pages that were committed since the last call, compressed or as patches. Pages beyond the end are
+    /// left out.
+    ///
+    /// # Errors
+    /// Those of [`pack_page`].
+    pub fn take_changes(&mut self) -> io::Result<Packed> {
+        let mut changes = Packed::new();
+        for (number, before) in std::mem::take(&mut self.changed) {
+            let Some(page) = self.held.get(&number) else { continue };
+            let patch = before.and_then(|before| patch_between(&before, page));
+            changes.insert(number, patch.map_or_else(|| pack_page(page), Ok)?);
+            self.taken.insert(number);
+        }
+        Ok(changes)
     }
 
     /// True if a transaction was committed since the last [`Self::take_changes`].
@@ -141,7 +158,7 @@ impl Database {
         !self.changed.is_empty()
     }
 
-    /// Bytes of the pages that [`Self::take_changes`] would return.
+    /// Bytes of the pages that [`Self::take_changes`] would return, before they are compressed.
     pub(crate) fn changed_bytes(&self) -> usize {
         self.changed.len() * self.page_bytes
     }
@@ -254,14 +271,16 @@ impl Database {
             rest.last = rest.last.min(self.count_now);
         }
         for (number, page) in written {
-            self.changed.insert(number);
-            self.held.insert(number, page);
+            let before = self.held.insert(number, page);
+            self.changed.entry(number).or_insert(before.filter(|_| self.taken.contains(&number)));
         }
         if self.count_now < self.count {
             let last = self.count_now;
             self.held.retain(|number, _| *number <= last);
+            self.changed.retain(|number, _| *number <= last);
+            self.taken.retain(|number| *number <= last);
             // The first page holds the length, so it changes too.
-            self.changed.insert(1);
+            self.changed.entry(1).or_default();
         }
         self.count = self.count_now;
     }
@@ -395,8 +414,30 @@ mod tests {
         let mut out = [9; 1536];
         assert!(database.read(&mut out, 0).expect("held"));
         assert_eq!((out[0], out[600], out[1500]), (2, 0, 3), "a page that nobody wrote is zeros");
-        assert_eq!(database.take_changes().into_keys().collect::<Vec<_>>(), [1, 3]);
+        assert_eq!(
+            database.take_changes().expect("packed").into_keys().collect::<Vec<_>>(),
+            [1, 3]
+        );
         assert!(!database.read(&mut out, 512).expect("held"), "the end");
+    }
+
+    #[test]
+    fn a_small_change_is_a_patch_only_of_a_page_that_was_taken_and_not_cut_off() {
+        let opened = (1..=3).map(|number| (number, vec![7; 512].into())).collect();
+        let mut database = Database::new(512, 3, opened, &LIMITS);
+        let mut are_patches = |count: u64, numbers: &[u64]| -> Vec<bool> {
+            database.truncate(512 * count);
+            database.commit();
+            for number in numbers {
+                database.write(&[7; 512], 512 * (number - 1)).expect("a page");
+                database.commit();
+            }
+            let changes = database.take_changes().expect("packed");
+            changes.values().map(|page| crate::is_patch(page)).collect()
+        };
+        assert_eq!(are_patches(3, &[2, 2]), [false]);
+        assert_eq!(are_patches(3, &[2, 3]), [true, false]);
+        assert_eq!(are_patches(2, &[2, 3, 3]), [false, true, false]);
     }
 
     #[test]
@@ -405,11 +446,11 @@ mod tests {
         let mut database = Database::new(0, 0, Pages::new(), &limits);
         (0..4).for_each(|at| database.write(&[at as u8; 512], at * 512).expect("a page"));
         database.commit();
-        database.take_changes();
+        database.take_changes().expect("packed");
         database.truncate(1024);
         database.commit();
         assert_eq!((database.count(), database.held.len()), (2, 2));
-        assert_eq!(database.take_changes().into_keys().collect::<Vec<_>>(), [1]);
+        assert_eq!(database.take_changes().expect("packed").into_keys().collect::<Vec<_>>(), [1]);
         let full = database.write(&[0; 512], 4096).expect_err("too long");
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
     }

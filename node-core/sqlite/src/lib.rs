@@ -32,7 +32,8 @@ pub use database::{Database, Page, PageSource, Pages, page_bytes_of, page_of_fil
 pub use items::{Item, ItemKind, items, put_item};
 pub use output::{Format, Output};
 pub use packed::{
-    change_bytes, is_patch, overlay, pack_page, patch_between, put_packed, unpack_page,
+    Packed, change_bytes, is_patch, overlay, pack_page, put_packed, shorten_patch, take_packed,
+    unpack_page,
 };
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
 pub use session::{

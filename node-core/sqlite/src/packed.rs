@@ -14,6 +14,9 @@ use zstd::bulk::{Compressor, Decompressor};
 
 use crate::{Database, Limits, Page, PageSource, Pages};
 
+/// Stored pages by number.
+pub type Packed = BTreeMap<u32, Bytes>;
+
 /// zstd's fastest ordinary level. Higher ones save little, because pages are short.
 const LEVEL: i32 = 1;
 
@@ -44,15 +47,40 @@ pub fn pack_page(page: &[u8]) -> io::Result<Bytes> {
 /// The content of a page of this size; `None` if it is damaged, or a patch.
 #[must_use]
 pub fn unpack_page(packed: &[u8], size: usize) -> Option<Page> {
-    let (base, mut changes) = base_and_changes(packed)?;
+    let (base, changes) = base_and_changes(packed)?;
     let page = DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress(base, size));
     let mut page = page.ok().filter(|page| page.len() == size)?;
+    change(&mut page, changes)?;
+    Some(page.into())
+}
+
+/// Applies changes to a page; `None` if they are damaged.
+fn change(page: &mut [u8], mut changes: &[u8]) -> Option<()> {
     while !changes.is_empty() {
         let (at, length) =
             (usize::from(changes.try_get_u16().ok()?), usize::from(changes.try_get_u16().ok()?));
         page.get_mut(at..at + length)?.copy_from_slice(changes.split_off(..length)?);
     }
-    Some(page.into())
+    Some(())
+}
+
+/// The same patch without the changes that later ones overwrite; `None` if it is damaged, or no patch.
+#[must_use]
+pub fn shorten_patch(patch: &[u8], size: usize) -> Option<Bytes> {
+    // Two pages that differ everywhere agree afterwards exactly where the patch writes.
+    let (mut zeros, mut ones) = (vec![0; size], vec![1; size]);
+    for page in [&mut zeros, &mut ones] {
+        change(page, patch.strip_prefix(&PATCH)?)?;
+    }
+    let (mut short, mut end) = (PATCH.to_vec(), 0);
+    while let Some(start) = (end..size).find(|at| zeros[*at] == ones[*at]) {
+        let last = size.min(start + usize::from(u16::MAX));
+        end = (start..last).find(|at| zeros[*at] != ones[*at]).unwrap_or(last);
+        short.put_u16(u16::try_from(start).ok()?);
+        short.put_u16(u16::try_from(end - start).ok()?);
+        short.extend_from_slice(&zeros[start..end]);
+    }
+    Some(short.into())
 }
 
 fn base_and_changes(packed: &[u8]) -> Option<(&[u8], &[u8])> {
@@ -74,8 +102,7 @@ pub fn is_patch(packed: &[u8]) -> bool {
 }
 
 /// The patch that turns `old` into `new`; `None` if more than a third of the page has changed.
-#[must_use]
-pub fn patch_between(old: &[u8], new: &[u8]) -> Option<Bytes> {
+pub(crate) fn patch_between(old: &[u8], new: &[u8]) -> Option<Bytes> {
     let ((before, []), (after, [])) = (old.as_chunks::<PIECE_BYTES>(), new.as_chunks()) else {
         return None;
     };
@@ -108,8 +135,8 @@ pub fn overlay(older: &[u8], newer: &Bytes) -> Bytes {
     }
 }
 
-/// Appends a database for [`crate::worker::Order::Map`]. `count` is its length in pages.
-pub fn put_packed(out: &mut Vec<u8>, page_bytes: usize, count: u32, pages: &BTreeMap<u32, Bytes>) {
+/// Appends pages of a database for the other process. `count` is the database's length in pages.
+pub fn put_packed(out: &mut Vec<u8>, page_bytes: usize, count: u32, pages: &Packed) {
     for number in [page_bytes as u32, count, pages.len() as u32] {
         out.put_u32(number);
     }
@@ -120,8 +147,11 @@ pub fn put_packed(out: &mut Vec<u8>, page_bytes: usize, count: u32, pages: &BTre
     }
 }
 
-/// Reads what [`put_packed`] wrote. Only the pages that SQLite reads are decompressed.
-pub(crate) fn take_packed(rest: &mut Bytes, limits: &Limits) -> io::Result<Database> {
+/// Reads what [`put_packed`] wrote: the size of a page, the length in pages, and the pages.
+///
+/// # Errors
+/// The bytes end too early.
+pub fn take_packed(rest: &mut Bytes) -> io::Result<(usize, u32, Packed)> {
     let (page_bytes, count) = (rest.try_get_u32()? as usize, rest.try_get_u32()?);
     let mut pages = BTreeMap::new();
     for _ in 0..rest.try_get_u32()? {
@@ -131,12 +161,18 @@ pub(crate) fn take_packed(rest: &mut Bytes, limits: &Limits) -> io::Result<Datab
         }
         pages.insert(number, rest.split_to(length));
     }
+    Ok((page_bytes, count, pages))
+}
+
+/// [`take_packed`] for a whole database. Only the pages that SQLite reads are decompressed.
+pub(crate) fn take_database(rest: &mut Bytes, limits: &Limits) -> io::Result<Database> {
+    let (page_bytes, count, pages) = take_packed(rest)?;
     Ok(Database::partial(page_bytes, count, Box::new(PackedPages { page_bytes, pages }), limits))
 }
 
 struct PackedPages {
     page_bytes: usize,
-    pages: BTreeMap<u32, Bytes>,
+    pages: Packed,
 }
 
 impl PageSource for PackedPages {
@@ -178,7 +214,8 @@ mod tests {
                 stored.push(patch_between(&old, &page).map_or_else(|| pack_page(&page), Ok)?);
             }
             let join = |all: &[Bytes]| all[1..].iter().fold(all[0].clone(), |older, newer| overlay(&older, newer));
-            let runs: Vec<Bytes> = stored.chunks(group).map(join).collect();
+            let shorten = |run: Bytes| shorten_patch(&run, 512).unwrap_or(run);
+            let runs: Vec<Bytes> = stored.chunks(group).map(join).map(shorten).collect();
             prop_assert_eq!(unpack_page(&join(&runs), 512), Some(page.into()));
         }
     }

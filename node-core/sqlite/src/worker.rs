@@ -42,7 +42,7 @@ const FRAME_MAX: usize = 1 << 30;
 pub enum Kind {
     /// An [`Order`], or the end of its answer.
     Json = 1,
-    /// Pages, as [`put_pages`] writes them.
+    /// Pages, as [`put_pages`] writes them. Changed pages come as [`crate::put_packed`] writes them.
     Pages = 2,
     /// A piece of a script's result.
     Rows = 3,
@@ -136,10 +136,6 @@ impl Order {
 pub struct BatchEnd {
     /// Results of the first scripts. The others did not run.
     pub results: Vec<Queried>,
-    /// Size of a page afterwards.
-    pub page_bytes: usize,
-    /// Number of pages afterwards.
-    pub count: u32,
 }
 
 /// The result of one script of a batch.
@@ -187,7 +183,7 @@ impl Sessions {
             }
             Order::Write { session, scripts, is_long } => {
                 let mut batch = Batch::new(self.is_timed && !is_long);
-                batch.write(self.session(session)?, scripts);
+                batch.write(self.session(session)?, scripts)?;
                 batch.send(output)?;
             }
             Order::Map { script, limits } => {

@@ -9,10 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use tako_sqlite::{
-    Pages, ScriptError,
+    Pages, ScriptError, take_packed,
     worker::{
         BatchEnd, Kind, Order, Queried, Sessions, frame_head, put_pages, read_frame, serve,
-        take_frame_head, take_pages,
+        take_frame_head,
     },
 };
 use tako_types::Version;
@@ -242,9 +242,9 @@ impl Worker {
     ) -> io::Result<Ran> {
         self.order(order, body).await?;
         let (_, mut rows) = self.answer(which).await?;
-        let (_, changes) = self.answer(which).await?;
+        let (_, mut changes) = self.answer(which).await?;
         let (_, end) = self.answer(which).await?;
-        let BatchEnd { results, page_bytes, count } = serde_json::from_slice(&end)?;
+        let BatchEnd { results } = serde_json::from_slice(&end)?;
         let one = |queried| match queried {
             Queried::Rows(length) if rows.len() < length => Err(io::ErrorKind::InvalidData.into()),
             Queried::Rows(length) => Ok(Some(Ok(rows.split_to(length)))),
@@ -252,7 +252,9 @@ impl Worker {
             Queried::Long => Ok(None),
         };
         let results = results.into_iter().map(one).collect::<io::Result<_>>()?;
-        Ok(Ran { results, changes: take_pages(&changes, page_bytes)?, page_bytes, count })
+        let (page_bytes, count, changes) =
+            if changes.is_empty() { Default::default() } else { take_packed(&mut changes)? };
+        Ok(Ran { results, changes, page_bytes, count })
     }
 
     /// Carries out an order, and passes its rows on as they come. Returns SQLite's error, if there is one.

@@ -1,5 +1,10 @@
+use bytes::Bytes;
+
 use super::*;
-use crate::database::{Pages, split_file};
+use crate::{
+    database::{Pages, split_file},
+    unpack_page,
+};
 
 const LIMITS: Limits =
     Limits { database_bytes: 1 << 24, changed_bytes: 1 << 24, value_bytes: 1 << 20 };
@@ -36,18 +41,27 @@ fn pages_that_were_committed_make_the_same_database_elsewhere() {
         &mut session,
         "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT); CREATE INDEX i ON t (name)",
     );
-    let mut pages = session.database.lock().take_changes();
+    let mut stored = crate::Packed::new();
+    let mut store = |session: &Session| {
+        for (number, page) in session.database.lock().take_changes().expect("packed") {
+            let older = stored.remove(&number).unwrap_or_default();
+            stored.insert(number, crate::overlay(&older, &page));
+        }
+    };
+    store(&session);
     for round in 0..20 {
         let rows = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x < 99)";
         ok(&mut session, &format!("{rows} INSERT INTO t (name) SELECT 'n' || {round} FROM c"));
-        pages.extend(session.database.lock().take_changes());
+        store(&session);
     }
     ok(&mut session, "DELETE FROM t WHERE id % 3 = 0");
-    pages.extend(session.database.lock().take_changes());
+    store(&session);
     let (bytes, count) = {
         let database = session.database.lock();
         (database.page_bytes(), database.count())
     };
+    let unpack = |(number, page): (u32, Bytes)| (number, unpack_page(&page, bytes).expect("whole"));
+    let pages = stored.into_iter().map(unpack).collect();
     let copy = Database::new(bytes, count, pages, &LIMITS);
     let mut copy = Session::open(copy, LIMITS).expect("opened");
     let sum = "SELECT count(*), sum(id), count(DISTINCT name) FROM t";
@@ -59,7 +73,7 @@ fn pages_that_were_committed_make_the_same_database_elsewhere() {
 fn a_script_that_fails_leaves_nothing_behind() {
     let mut session = empty();
     ok(&mut session, "CREATE TABLE t (id INTEGER PRIMARY KEY)");
-    session.database.lock().take_changes();
+    session.database.lock().take_changes().expect("packed");
     for (sql, says) in [
         ("INSERT INTO t VALUES (1); INSERT INTO t VALUES (1)", "UNIQUE"),
         ("INSERT INTO t VALUES (1); SELECT wrong", "no such column"),
@@ -241,7 +255,7 @@ fn the_end_of_a_case_does_not_end_a_trigger() {
 fn a_script_that_must_only_read_cannot_write_through_a_pragma() {
     let mut session = empty();
     ok(&mut session, "CREATE TABLE t (x); CREATE INDEX i ON t (x); INSERT INTO t VALUES (1), (2)");
-    session.database.lock().take_changes();
+    session.database.lock().take_changes().expect("packed");
     let optimize = Script { is_read_only: true, ..script("PRAGMA optimize") };
     assert_eq!(run(&mut session, &optimize), Err(ScriptError::Writes));
     assert!(!session.database.lock().has_changes());

@@ -9,8 +9,8 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{BatchEnd, Kind, Queried, put_pages, write_frame};
-use crate::{Limits, Script, ScriptError, Session, packed::take_packed};
+use super::{BatchEnd, Kind, Queried, write_frame};
+use crate::{Limits, Script, ScriptError, Session, packed::take_database, put_packed};
 
 /// Bytes of changed pages and rows from which on the other scripts wait for the next commit.
 const COMMIT_BYTES: usize = 16 << 20;
@@ -33,14 +33,14 @@ pub(super) struct Batch {
     /// `None` if time does not make a script long.
     begun: Option<Instant>,
     rows: Vec<u8>,
-    changes: Bytes,
+    changes: Vec<u8>,
     end: BatchEnd,
 }
 
 impl Batch {
     pub(super) fn new(is_timed: bool) -> Self {
         let begun = is_timed.then(Instant::now);
-        Self { begun, rows: Vec::new(), changes: Bytes::new(), end: BatchEnd::default() }
+        Self { begun, rows: Vec::new(), changes: Vec::new(), end: BatchEnd::default() }
     }
 
     /// Runs all scripts, which only read.
@@ -58,7 +58,7 @@ impl Batch {
         mut all: Bytes,
     ) -> io::Result<()> {
         while !all.is_empty() {
-            let mut session = Session::open_to_read(take_packed(&mut all, &limits)?, limits);
+            let mut session = Session::open_to_read(take_database(&mut all, &limits)?, limits);
             self.run(&mut session, Script { is_read_only: true, ..script.clone() }, SHORT_MAP);
             if SHORT_MAP.bytes < self.rows.len() || self.is_late(SHORT_MAP) {
                 break;
@@ -68,7 +68,11 @@ impl Batch {
     }
 
     /// Runs scripts that may write, up to the first long one.
-    pub(super) fn write(&mut self, session: &mut Result<Session, ScriptError>, all: Vec<Script>) {
+    pub(super) fn write(
+        &mut self,
+        session: &mut Result<Session, ScriptError>,
+        all: Vec<Script>,
+    ) -> io::Result<()> {
         if let Ok(session) = session {
             for rows in session.run_together(&all, self.begun.is_some()) {
                 self.end.results.push(Queried::Rows(rows.len()));
@@ -85,9 +89,10 @@ impl Batch {
         }
         if let Ok(session) = session {
             let mut database = session.database().lock();
-            self.changes = put_pages(&database.take_changes());
-            (self.end.page_bytes, self.end.count) = (database.page_bytes(), database.count());
+            let changes = database.take_changes()?;
+            put_packed(&mut self.changes, database.page_bytes(), database.count(), &changes);
         }
+        Ok(())
     }
 
     /// Sends the rows of all scripts, the changed pages, and the results.
