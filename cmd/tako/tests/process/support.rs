@@ -1,10 +1,10 @@
 //! A cluster of real processes in a temporary folder, a simple HTTP client, and waits with a deadline.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeSet, VecDeque},
     fs::{self, File},
     io::{self, Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::Mutex,
@@ -14,6 +14,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use tokio::net::TcpSocket;
 
 use crate::s3_server::S3Server;
 
@@ -22,13 +23,22 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 const IO_DEADLINE: Duration = Duration::from_secs(20);
 
 /// Returns a port that the system chose and that no other test has.
+///
+/// On Linux, the latest ports stay bound, which still lets a server listen there. Otherwise the system could give
+/// one to another socket while its server is down.
 pub(crate) fn free_port() -> u16 {
-    static GIVEN: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
+    const BOUND_MAX: usize = 256;
+    static GIVEN: Mutex<(BTreeSet<u16>, VecDeque<TcpSocket>)> =
+        Mutex::new((BTreeSet::new(), VecDeque::new()));
+    let (given, bound) = &mut *GIVEN.lock().expect("nobody panics with it");
     loop {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let port = listener.local_addr().expect("its address").port();
-        let mut given = GIVEN.lock().expect("nobody panics with it");
-        if given.get_or_insert_default().insert(port) {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.set_reuseaddr(true).expect("an option");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let port = socket.local_addr().expect("its address").port();
+        if given.insert(port) {
+            bound.extend(cfg!(target_os = "linux").then_some(socket));
+            bound.drain(..bound.len().saturating_sub(BOUND_MAX));
             return port;
         }
     }
@@ -120,8 +130,9 @@ pub(crate) fn must_be_ready(port: u16) {
 
 /// Returns true if a process runs. A dead process that nobody has waited for does not run.
 pub(crate) fn lives(pid: Pid) -> bool {
-    match fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())) {
-        Ok(line) => !line.is_empty(),
+    match fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())) {
+        // Its ports and locks are free only after its last thread has ended.
+        Ok(status) => !(status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")),
         Err(_) if Path::new("/proc/self").exists() => false,
         Err(_) => rustix::process::test_kill_process(pid).is_ok(),
     }
