@@ -34,7 +34,7 @@ const LONG_PROCESSES: usize = 8;
 const REDUCE_PROCESSES: usize = 4;
 /// Time that a batch of short scripts may take, in milliseconds. SQLite stops most long ones far sooner.
 const BATCH_MILLIS: u64 = 2_000;
-/// Longest database that a process opens whole.
+/// Longest database that a process holds whole.
 const WHOLE_BYTES_MAX: u64 = 16 << 20;
 /// Longest text or blob in a database.
 const VALUE_BYTES_MAX: i32 = 8 << 20;
@@ -312,9 +312,8 @@ impl Lease {
         let is_kept = self.writer(id).is_some_and(|session| {
             session.version = version;
             let changed = session.changed.len() as u64 * session.page_bytes;
-            // A database that was opened whole may grow by as much as a long one may change.
-            let is_short =
-                session.reader.is_some() || session.bytes <= WHOLE_BYTES_MAX + CHANGED_BYTES_MAX;
+            // A database that was held whole may have grown too long for that.
+            let is_short = session.reader.is_some() || session.bytes <= WHOLE_BYTES_MAX;
             version.is_some() && changed <= CHANGED_BYTES_MAX && is_short
         });
         if !is_kept {
