@@ -116,7 +116,7 @@ END
 }
 # dqlite's benchmark begins before the other nodes vote, and commits on one disk until then. So only its last
 # seconds count, and all three nodes must vote before these.
-of_dqlite() { # CLIENTS; prints the number of commits and their median time
+try_dqlite() { # CLIENTS; prints the number of commits and their median time
     local one two three port nodes=()
     read -r one two three < <(ports 3)
     rm -rf "$folder"/dqlite*
@@ -146,10 +146,17 @@ for file in pathlib.Path(sys.argv[1]).glob("*/results/*exec*"):
     commits += [(int(row[0]), float(row[1])) for row in rows if len(row) == 2 and len(row[0]) > 15]
 since = max(commits)[0] - int(sys.argv[3]) * 10**9
 if since < int(sys.argv[2]):
-    sys.exit("sql: dqlite's nodes did not vote in time; run this again")
+    sys.exit("sql: dqlite's nodes did not vote in time, so this run does not count")
 times = [millis for at, millis in commits if since <= at]
 print(len(times), round(statistics.median(times), 2))
 END
+}
+# Sometimes dqlite promotes its last node only after half a minute.
+of_dqlite() { # CLIENTS
+    for _ in 1 2 3 4 5; do
+        try_dqlite "$1" && return
+    done
+    return 1
 }
 
 of_tako() { # PORT CLIENTS; begins with an empty database, as the peers do
