@@ -40,7 +40,7 @@ const FILE_BYTES_MIN: u64 = 4096;
 pub struct JournalOptions {
     /// The journal's own folder; created if it is missing.
     pub dir: PathBuf,
-    /// Size of one file, a multiple of 4,096 (16 MiB is good).
+    /// Size of one file, a multiple of 4,096 (16 MiB is good). The first files after a start are shorter.
     pub file_bytes: u64,
     /// Most bytes of all files together, including the one in preparation. This must be at least
     /// two files.

@@ -33,6 +33,10 @@ const SPARE_LARGE: &str = "spare-large.tmp";
 /// Share of the budget for kept files: one part in this many.
 const KEPT_PART: u64 = 4;
 
+/// Length of the first file. Each further one is twice as long, up to the standard length. So a node that starts
+/// writes few zeros before it serves.
+const FIRST_FILE_BYTES: u64 = 1 << 20;
+
 /// Linux caches a file in units as large as its first writes, and each sync walks through a whole unit.
 const ZEROS: &[u8] = &[0; 32 << 10];
 
@@ -92,6 +96,8 @@ enum Turn {
 #[derive(Debug)]
 struct State {
     spare: Spare,
+    /// Length of the next spare that is begun.
+    next_bytes: u64,
     /// True if the thread must try to prepare a spare.
     wanted: bool,
     used_bytes: u64,
@@ -125,6 +131,7 @@ impl Keeper {
     ) -> Self {
         let state = State {
             spare: Spare::Missing,
+            next_bytes: FIRST_FILE_BYTES.min(file_bytes),
             wanted: false,
             used_bytes: 0,
             freed: Vec::new(),
@@ -170,8 +177,13 @@ impl Keeper {
             return self.prepare(SPARE_LARGE, bytes.next_multiple_of(4096), false);
         }
         let mut state = self.state.lock();
+        state.next_bytes = state.next_bytes.max(bytes.next_power_of_two()).min(self.file_bytes);
         loop {
             match std::mem::replace(&mut state.spare, Spare::Preparing) {
+                Spare::Ready(blank) if blank.bytes < bytes => {
+                    MutexGuard::unlocked(&mut state, || self.discard(blank));
+                    break;
+                }
                 Spare::Ready(blank) => {
                     state.spare = Spare::Taken;
                     return Ok(blank);
@@ -181,7 +193,7 @@ impl Keeper {
             }
         }
         drop(state);
-        let result = self.prepare(SPARE, self.file_bytes, true);
+        let result = self.prepare_spare();
         let next = if result.is_ok() { Spare::Taken } else { Spare::Missing };
         self.state.lock().spare = next;
         self.changed.notify_all();
@@ -319,8 +331,7 @@ impl Keeper {
         }
         state.wanted = false;
         state.spare = Spare::Preparing;
-        let prepare = || self.prepare(SPARE, self.file_bytes, true);
-        state.spare = match MutexGuard::unlocked(state, prepare) {
+        state.spare = match MutexGuard::unlocked(state, || self.prepare_spare()) {
             Ok(blank) => Spare::Ready(blank),
             // The writer that needs the file tries again and handles the error.
             Err(error) => {
@@ -347,9 +358,17 @@ impl Keeper {
         }
     }
 
+    fn prepare_spare(&self) -> Result<Blank, KeepError> {
+        let bytes = self.state.lock().next_bytes;
+        let blank = self.prepare(SPARE, bytes, true)?;
+        let mut state = self.state.lock();
+        state.next_bytes = state.next_bytes.max(2 * bytes).min(self.file_bytes);
+        Ok(blank)
+    }
+
     fn prepare(&self, name: &str, bytes: u64, zero: bool) -> Result<Blank, KeepError> {
         let mut state = self.state.lock();
-        let again = if zero { state.kept.pop() } else { None };
+        let again = if zero && bytes == self.file_bytes { state.kept.pop() } else { None };
         let kept_bytes = state.kept.len() as u64 * self.file_bytes;
         if self.budget_bytes < state.used_bytes + kept_bytes + bytes {
             state.kept.extend(again);
@@ -405,6 +424,27 @@ impl Keeper {
 mod tests {
     use super::*;
     use crate::fault::MemDisk;
+
+    #[test]
+    fn files_double_up_to_the_standard_length_and_a_long_group_skips_short_ones() {
+        const MIB: u64 = 1 << 20;
+        for (groups, expected) in [([0; 4], [1, 2, 4, 6]), ([0, 3, 0, 7], [1, 4, 6, 7])] {
+            let disk: Arc<dyn Disk> = Arc::new(MemDisk::default());
+            let dir = Path::new("/journal");
+            disk.create_dir(dir).expect("in memory");
+            let keeper = Keeper::new(dir, disk.clone(), (6 * MIB, 64 * MIB), false);
+            for (file, (group, length)) in (1..).zip(groups.into_iter().zip(expected)) {
+                let blank = keeper.take(group * MIB).expect("room");
+                assert_eq!(blank.bytes, length * MIB, "file {file} for {groups:?}");
+                disk.rename(&blank.path, &path_of(dir, file)).expect("it is there");
+                keeper.on_named();
+                keeper.want_spare();
+                keeper.turn(&mut keeper.state.lock());
+            }
+            keeper.clear();
+            assert_eq!(keeper.used_bytes(), expected.iter().sum::<u64>() * MIB);
+        }
+    }
 
     #[test]
     fn no_spare_is_begun_in_place_of_one_that_was_taken_and_has_no_name_of_its_own_yet() {
