@@ -15,6 +15,7 @@ use slatedb::{
     config::{ReadOptions, ScanOptions},
 };
 use tako_boxed::boxed;
+use tako_slatedb_control as control;
 use tako_types::{PartitionId, RecordStat, limits::STORE_DEADLINE};
 
 use crate::{
@@ -286,7 +287,7 @@ impl Drop for PartitionReader {
 }
 
 pub(crate) async fn close(db: &DbReader) {
-    match tokio::time::timeout(CLOSE_DEADLINE, db.close()).await {
+    match tokio::time::timeout(CLOSE_DEADLINE, control::close_reader(db)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "snapshot reader did not close cleanly"),
         Err(_) => tracing::warn!("snapshot reader did not close within {CLOSE_DEADLINE:?}"),

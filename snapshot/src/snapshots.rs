@@ -250,7 +250,7 @@ impl Snapshots {
     ) -> Result<Option<PartitionReader>, SnapshotError> {
         let admin = self.shared.admin(partition);
         let look = async {
-            let Some(latest) = admin.read_manifest(None).await? else { return Ok(None) };
+            let Some(latest) = control::read_manifest(&admin).await? else { return Ok(None) };
             if !latest.initialized() || latest.all_sst_views().next().is_none() {
                 return Ok(None);
             }
@@ -407,14 +407,16 @@ impl Shared {
             Through::Nothing => builder.with_db_cache_disabled(),
         };
         let path = self.db_path(partition);
-        let building = opening(path, STORE_DEADLINE, async { Ok(builder.build().await?) });
+        let building =
+            opening(path, STORE_DEADLINE, async { Ok(control::open_reader(builder).await?) });
         let outcome = self.options.upkeep.run(building).await?;
         match outcome {
             // SlateDB reports a collected checkpoint as damage, so look whether the checkpoint still exists.
             Err(SnapshotError::Corrupt(what)) => {
                 let admin = self.admin(partition);
                 let latest =
-                    bounded(STORE_DEADLINE, async { Ok(admin.read_manifest(None).await?) }).await?;
+                    bounded(STORE_DEADLINE, async { Ok(control::read_manifest(&admin).await?) })
+                        .await?;
                 let listed = latest.is_some_and(|manifest| {
                     manifest.checkpoints().iter().any(|known| known.id.as_u128() == checkpoint.id)
                 });

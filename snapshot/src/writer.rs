@@ -18,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use slatedb::{
     BlockCachePolicy, CacheTarget, Db, WriteBatch,
-    config::{CheckpointOptions, CheckpointScope, CloseOptions},
+    config::{CheckpointOptions, CloseOptions},
 };
 use tako_boxed::boxed;
 use tako_slatedb_control as control;
@@ -201,8 +201,7 @@ impl PartitionWriter {
         let options = CheckpointOptions { lifetime, ..CheckpointOptions::default() };
         self.failed.store(true, Ordering::Relaxed);
         let made = bounded(self.shared.options.step_deadline, async {
-            db.write(batch).await?;
-            Ok(db.create_checkpoint(CheckpointScope::All, &options).await?)
+            Ok(control::commit(&db, batch, &options).await?)
         })
         .await?;
         self.failed.store(false, Ordering::Relaxed);

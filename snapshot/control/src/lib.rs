@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use object_store::path::Path;
 use slatedb::{
-    CheckpointCreateResult, Db, DbBuilder, Error, GarbageCollectorBuilder,
+    CheckpointCreateResult, Db, DbBuilder, DbReader, DbReaderBuilder, Error,
+    GarbageCollectorBuilder, VersionedManifest, WriteBatch,
     admin::Admin,
     compactor::Compactor,
-    config::{CheckpointOptions, CloseOptions},
+    config::{CheckpointOptions, CheckpointScope, CloseOptions},
 };
 use tako_boxed::boxed;
 use uuid::Uuid;
@@ -25,6 +26,35 @@ pub async fn open(builder: DbBuilder<Path>) -> Result<Db, Error> {
 #[boxed]
 pub async fn close(db: &Db, options: CloseOptions) -> Result<(), Error> {
     db.close_with_options(options).await
+}
+
+/// Hands a batch to SlateDB's writer, and waits for a checkpoint that shows it.
+#[boxed]
+pub async fn commit(
+    db: &Db,
+    batch: WriteBatch,
+    options: &CheckpointOptions,
+) -> Result<CheckpointCreateResult, Error> {
+    db.write(batch).await?;
+    db.create_checkpoint(CheckpointScope::All, options).await
+}
+
+/// [`DbReaderBuilder::build`].
+#[boxed]
+pub async fn open_reader(builder: DbReaderBuilder<Path>) -> Result<DbReader, Error> {
+    builder.build().await
+}
+
+/// [`DbReader::close`].
+#[boxed]
+pub async fn close_reader(db: &DbReader) -> Result<(), Error> {
+    db.close().await
+}
+
+/// [`Admin::read_manifest`] for the newest one.
+#[boxed]
+pub async fn read_manifest(admin: &Admin) -> Result<Option<VersionedManifest>, Error> {
+    admin.read_manifest(None).await
 }
 
 /// [`Compactor::run`].
