@@ -40,11 +40,13 @@ print(*(one.getsockname()[1] for one in held))' "$1"
 
 # Commits rows until the time is over. Prints the number of commits, and their median time in milliseconds.
 cat > "$folder/commit.py" << 'END'
-import http.client, os, sqlite3, statistics, sys, time
+import http.client, os, sqlite3, statistics, sys, threading, time
 
 kind, place, seconds = sys.argv[1], sys.argv[2], float(sys.argv[3])
+clients = int(sys.argv[4]) if sys.argv[4:] else 1
 half = int(os.environ["VALUE_BYTES"]) // 2
-if kind == "tako":
+
+def to_tako():
     connection = http.client.HTTPConnection("127.0.0.1", int(place))
 
     def run(sql):
@@ -52,24 +54,34 @@ if kind == "tako":
         response = connection.getresponse()
         response.read()
         return response.status == 200
-else:
-    database = sqlite3.connect(place, isolation_level=None)
+    return run
+
+def to_sqlite():
+    database = sqlite3.connect(place, isolation_level=None, timeout=60, check_same_thread=False)
     database.execute("PRAGMA journal_mode=WAL")
     database.execute("PRAGMA synchronous=FULL")
 
     def run(sql):
         database.execute(sql)
         return True
+    return run
 
-run(os.environ["TABLE"])
+def commit(run):
+    while time.monotonic() < end:
+        row = f"INSERT INTO t VALUES ('{os.urandom(16).hex()}', '{os.urandom(half // 2).hex()}{'x' * half}')"
+        begun = time.monotonic()
+        if run(row):
+            times.append(1000 * (time.monotonic() - begun))
+            print(len(times), file=sys.stderr, flush=True)
+
+runs = [to_tako() if kind == "tako" else to_sqlite() for _ in range(clients)]
+runs[0](os.environ["TABLE"])
 times, end = [], time.monotonic() + seconds
-while time.monotonic() < end:
-    row = f"INSERT INTO t VALUES ('{os.urandom(16).hex()}', '{os.urandom(half // 2).hex()}{'x' * half}')"
-    begun = time.monotonic()
-    if not run(row):
-        continue
-    times.append(1000 * (time.monotonic() - begun))
-    print(len(times), file=sys.stderr, flush=True)
+threads = [threading.Thread(target=commit, args=[run]) for run in runs]
+for thread in threads:
+    thread.start()
+for thread in threads:
+    thread.join()
 print(len(times), round(statistics.median(times), 2))
 END
 
@@ -180,9 +192,9 @@ ratio() { # rate|p50 NAME OTHER
             median = (all[int((NR + 1) / 2)] + all[int(NR / 2) + 1]) / 2
             printf "%s: %.2f (%.2f to %.2f)\n", title, median, all[1], all[NR] }'
 }
-of_sqlite() {
+of_sqlite() { # CLIENTS
     rm -f "$folder"/file.db*
-    python3 "$folder/commit.py" sqlite "$folder/file.db" "$seconds" 2> /dev/null
+    python3 "$folder/commit.py" sqlite "$folder/file.db" "$seconds" "$1" 2> /dev/null
 }
 # Waits for Tako's steps, which would slow the next peer down.
 await_steps() {
@@ -214,7 +226,8 @@ for round in $(seq "$rounds"); do
     measure 'Tako, 1 client' of_tako "$direct" 1
     measure 'Tako, 1 client, through a proxy' of_tako "$proxy" 1
     await_steps
-    measure 'SQLite, one disk, 1 client' of_sqlite
+    measure 'SQLite, one disk, 1 client' of_sqlite 1
+    measure 'SQLite, one disk, 64 clients' of_sqlite 64
     measure 'Tako, 64 clients' of_tako "$direct" 64
     measure 'Tako, 64 clients, through a proxy' of_tako "$proxy" 64
     await_steps
@@ -223,6 +236,7 @@ echo '== ratios: the median of the rounds, and their range'
 ratio p50 'Tako, 1 client' 'dqlite, 1 client'
 ratio p50 'Tako, 1 client, through a proxy' 'dqlite, 1 client'
 ratio rate 'Tako, 64 clients' 'dqlite, 16 clients'
+ratio rate 'Tako, 64 clients' 'SQLite, one disk, 64 clients'
 ratio rate 'Tako, 64 clients' 'SQLite, one disk, 1 client'
 
 echo '== commits that were answered and are lost after the writer and its disk are gone'
