@@ -400,6 +400,9 @@ impl Engine {
         let covered = self.covered(&view);
         let trimmed = self.partition(p).install(view, covered, missed, &self.memtable.cache);
         self.memtable.forget_memory(trimmed.memory_bytes);
+        if !trimmed.locations.is_empty() {
+            self.throttle.on_step();
+        }
         for location in trimmed.locations {
             self.journal.release(location);
         }

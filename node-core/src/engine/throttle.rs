@@ -2,19 +2,25 @@
 //!
 //! Without this, the journal would fill up and refuse all writes until some steps end, or the index
 //! of uncovered records would use all memory. Each write waits longer the fuller these are, so
-//! clients write only as fast as the steps do. Invariant: no write waits more than [`WAIT_MAX`]. So
-//! if the store is unavailable, a full journal still refuses writes quickly.
+//! clients write only as fast as the steps do. Invariant: without recent steps, no write waits
+//! more than [`WAIT_MAX`]. So if the store is unavailable, a full journal still refuses writes quickly.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-use tokio::time::sleep;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::Engine;
 
 const WAIT_MAX: Duration = Duration::from_millis(100);
+/// Further wait at a nearly full journal while steps arrive. A journal file is free only after a step of every
+/// partition, and a bulk load sends thousands of writes at once.
+const STEPPING_WAIT_MAX: Duration = Duration::from_millis(900);
+/// Time after which a step is no longer recent.
+const RECENT: Duration = Duration::from_secs(10);
 /// Writes do not wait below this share of the budgets. From one half on, steps run without a pause
 /// between them.
 const CALM_PART: f64 = 0.75;
@@ -26,6 +32,21 @@ const COUNT_EVERY: u64 = 1 << 10;
 pub(super) struct WriteThrottle {
     writes: AtomicU64,
     uncovered: AtomicU64,
+    stepped_at: Mutex<Option<Instant>>,
+}
+
+impl WriteThrottle {
+    /// Notes that a step has covered entries of this node.
+    pub(super) fn on_step(&self) {
+        *self.stepped_at.lock() = Some(Instant::now());
+    }
+
+    fn wait(&self, used_part: f64) -> Duration {
+        let crowding = ((used_part - CALM_PART) / (1.0 - CALM_PART)).clamp(0.0, 1.0);
+        let is_stepping = self.stepped_at.lock().is_some_and(|at| at.elapsed() < RECENT);
+        let further = if is_stepping { STEPPING_WAIT_MAX } else { Duration::ZERO };
+        WAIT_MAX.mul_f64(crowding.powi(2)) + further.mul_f64(crowding.powi(8))
+    }
 }
 
 impl Engine {
@@ -42,12 +63,12 @@ impl Engine {
         if self.throttle.writes.fetch_add(1, Ordering::Relaxed).is_multiple_of(COUNT_EVERY) {
             self.count_uncovered();
         }
-        if wait(self.uncovered_part()).is_zero() {
+        if self.uncovered_part() <= CALM_PART {
             return;
         }
         // Steps may have covered many records since the last count.
         self.count_uncovered();
-        sleep(wait(self.uncovered_part())).await;
+        sleep(self.throttle.wait(self.uncovered_part())).await;
     }
 
     fn count_uncovered(&self) {
@@ -56,20 +77,28 @@ impl Engine {
     }
 }
 
-fn wait(used_part: f64) -> Duration {
-    let crowding = ((used_part - CALM_PART) / (1.0 - CALM_PART)).clamp(0.0, 1.0);
-    WAIT_MAX.mul_f64(crowding * crowding)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{WAIT_MAX, wait};
+    use tako_types::limits::CALL_DEADLINE;
+
+    use super::*;
 
     #[test]
     fn a_write_waits_the_longer_the_fuller_the_journal_is() {
-        let waits = [0.0, 0.5, 0.75, 0.8, 0.9, 1.0, 1.1].map(wait);
+        let waits =
+            [0.0, 0.5, 0.75, 0.8, 0.9, 1.0, 1.1].map(|part| WriteThrottle::default().wait(part));
         assert!(waits.is_sorted());
         assert!(waits[2].is_zero() && !waits[3].is_zero());
         assert_eq!(waits[5..], [WAIT_MAX; 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_nearly_full_journal_holds_writes_back_longer_only_while_steps_arrive() {
+        let throttle = WriteThrottle::default();
+        throttle.on_step();
+        assert!((5 * WAIT_MAX..CALL_DEADLINE).contains(&throttle.wait(1.0)));
+        assert!(throttle.wait(0.8) < WAIT_MAX / 10);
+        sleep(RECENT).await;
+        assert_eq!(throttle.wait(1.0), WAIT_MAX);
     }
 }
