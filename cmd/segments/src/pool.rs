@@ -298,12 +298,24 @@ impl Lease {
             && let Some(session) = self.writer(id)
         {
             session.version = None;
+            let before = session.held_bytes();
             match session.reader {
                 Some(_) => session.changed.extend(ran.changes.keys()),
                 None => session.bytes = ran.page_bytes as u64 * u64::from(ran.count),
             }
+            if before < session.held_bytes() {
+                self.make_room().await;
+            }
         }
         Ok(ran)
+    }
+
+    /// Ends other sessions if the last one used has outgrown the room of the process.
+    async fn make_room(&mut self) {
+        let Some(mut worker) = self.slot.0.take() else { return };
+        if worker.make_room(0, 0).await.is_ok() && worker.flush().await.is_ok() {
+            self.slot.0 = Some(worker);
+        }
     }
 
     /// Notes that the writer's session has the content of this version. Ends the session if its commit failed
@@ -311,10 +323,9 @@ impl Lease {
     pub(crate) async fn settle(&mut self, id: &SegmentId, version: Option<Version>) {
         let is_kept = self.writer(id).is_some_and(|session| {
             session.version = version;
-            let changed = session.changed.len() as u64 * session.page_bytes;
             // A database that was held whole may have grown too long for that.
             let is_short = session.reader.is_some() || session.bytes <= WHOLE_BYTES_MAX;
-            version.is_some() && changed <= CHANGED_BYTES_MAX && is_short
+            version.is_some() && session.changed_bytes() <= CHANGED_BYTES_MAX && is_short
         });
         if !is_kept {
             self.close(id).await;
@@ -461,6 +472,27 @@ mod tests {
         // Another node committed `two`, or a commit of this one failed: the session has other pages.
         lease.follow(&id, one, three).await;
         assert!(!lease.writes_at(&id, three) && !lease.writes_at(&id, two));
+    }
+
+    #[tokio::test]
+    async fn sessions_that_grow_end_the_least_recently_used_ones() {
+        const BLOB_BYTES: u64 = 8_000_000;
+        let pool = Pool::new(Launch::Here, 1);
+        let ids = (0..=worker::OPEN_BYTES_MAX / BLOB_BYTES).map(|n| format!("s{n}"));
+        let ids: Vec<_> = ids.map(|id| SegmentId::new(id.as_bytes()).expect("an id")).collect();
+        let version = Some(Version { micros: 1, origin: 0 });
+        let mut lease = pool.lease_to_write(&ids[0]).await;
+        for id in &ids {
+            lease.open_to_write(id, version, Image::default()).await.expect("opened");
+        }
+        let sql = format!("CREATE TABLE t AS SELECT zeroblob({BLOB_BYTES})");
+        let script = Script { sql, time_millis: 600_000, ..Script::default() };
+        for id in &ids {
+            lease.write(id, vec![script.clone()], Lane::Long).await.expect("ran");
+            lease.settle(id, version).await;
+        }
+        let closed: Vec<_> = ids.iter().filter(|id| !lease.writes_at(id, version)).collect();
+        assert_eq!(closed, [&ids[0]]);
     }
 
     #[tokio::test]

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Most bytes of the databases that a process keeps open.
-const OPEN_BYTES_MAX: u64 = 128 << 20;
+pub(super) const OPEN_BYTES_MAX: u64 = 128 << 20;
 /// Most databases that a process keeps open.
 const OPEN_MAX: usize = 1_024;
 /// Memory that is counted for a database that is not held whole. Its changed pages come on top.
@@ -47,11 +47,22 @@ pub(super) struct Session {
     /// The version that its database is; `None` for a new segment, or while a commit is not settled.
     pub(super) version: Option<Version>,
     pub(super) bytes: u64,
-    pub(super) page_bytes: u64,
+    page_bytes: u64,
     /// Provides the pages of a long database.
     pub(super) reader: Option<PageReader>,
     /// Pages of a long database that commits have changed.
     pub(super) changed: HashSet<u32>,
+}
+
+impl Session {
+    /// Memory that is counted for it.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.bytes + self.changed_bytes()
+    }
+
+    pub(super) fn changed_bytes(&self) -> u64 {
+        self.changed.len() as u64 * self.page_bytes
+    }
 }
 
 /// The way to a worker.
@@ -135,7 +146,7 @@ impl Worker {
         let is_partial = pages.is_none();
         let bytes = if is_partial { PARTIAL_BYTES } else { image.bytes() };
         self.close(&which).await?;
-        self.make_room(bytes).await?;
+        self.make_room(1, bytes).await?;
         self.last_number += 1;
         let number = self.last_number;
         let (page_bytes, count) = (image.page_bytes, image.count);
@@ -152,12 +163,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Ends sessions until another one with so many bytes fits.
-    async fn make_room(&mut self, bytes: u64) -> io::Result<()> {
-        let mut held: u64 = self.sessions.values().map(|session| session.bytes).sum();
-        while OPEN_BYTES_MAX < held + bytes || OPEN_MAX <= self.sessions.len() {
+    /// Ends the least recently used sessions until so many more sessions and bytes fit.
+    pub(super) async fn make_room(&mut self, count: usize, bytes: u64) -> io::Result<()> {
+        let mut held: u64 = self.sessions.values().map(Session::held_bytes).sum();
+        while OPEN_BYTES_MAX < held + bytes || OPEN_MAX < self.sessions.len() + count {
             let Some(oldest) = self.used.front().cloned() else { break };
-            held -= self.sessions.get(&oldest).map_or(0, |session| session.bytes);
+            held -= self.sessions.get(&oldest).map_or(0, Session::held_bytes);
             self.close(&oldest).await?;
         }
         Ok(())
