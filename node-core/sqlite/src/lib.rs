@@ -10,7 +10,7 @@
 //! Invariants:
 //! - SQLite opens no file of the machine, except unnamed temporary ones below a limit.
 //! - A script is one transaction. It cannot end that transaction, attach a database or change how SQLite writes.
-//! - `unsafe` is in `vfs.rs` only.
+//! - `unsafe` is in `vfs.rs` and `heap.rs` only.
 //!
 //! Calls: rusqlite. Called by: tako-segments, which runs [`worker::serve`] in processes of its own.
 
@@ -18,6 +18,8 @@ mod btree;
 mod database;
 mod functions;
 mod guard;
+#[allow(unsafe_code, reason = "SQLite takes an allocator through its C interface")]
+mod heap;
 mod items;
 mod output;
 mod packed;
@@ -29,6 +31,7 @@ pub mod worker;
 
 pub use btree::{in_tree_order, is_inner};
 pub use database::{Database, Page, PageSource, Pages, page_bytes_of, page_of_file, split_file};
+pub use heap::set_memory_limit;
 pub use items::{Item, ItemKind, items, put_item};
 pub use output::{Format, Output};
 pub use packed::{
@@ -36,7 +39,5 @@ pub use packed::{
     unpack_page,
 };
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
-pub use session::{
-    Limits, Script, ScriptError, Session, Summary, Value, set_memory_limit, with_segment,
-};
+pub use session::{Limits, Script, ScriptError, Session, Summary, Value, with_segment};
 pub use statements::{Extent, first_statement, skip_comments, split};

@@ -136,11 +136,6 @@ pub enum ScriptError {
     Process(String),
 }
 
-/// Limits the memory of SQLite in this process.
-pub fn set_memory_limit(bytes: u64) {
-    vfs::limit_heap(i64::try_from(bytes).unwrap_or(i64::MAX));
-}
-
 /// The transaction under way.
 #[derive(Default)]
 struct Transaction {

@@ -1,4 +1,4 @@
-//! The VFS that connects SQLite to a [`Database`]; the only `unsafe` code of Tako's SQL.
+//! The VFS that connects SQLite to a [`Database`].
 //!
 //! SQLite opens three kinds of files: the main database, which is a [`Database`], temporary files,
 //! which are unnamed files of the system, and journals, which `journal_mode=MEMORY` makes needless.
@@ -29,8 +29,8 @@ use rusqlite::ffi::{
     SQLITE_CANTOPEN, SQLITE_FCNTL_COMMIT_PHASETWO, SQLITE_FULL, SQLITE_IOCAP_ATOMIC,
     SQLITE_IOCAP_POWERSAFE_OVERWRITE, SQLITE_IOCAP_SAFE_APPEND, SQLITE_IOERR_READ,
     SQLITE_IOERR_SHORT_READ, SQLITE_IOERR_WRITE, SQLITE_LOCK_SHARED, SQLITE_NOTFOUND, SQLITE_OK,
-    SQLITE_OPEN_MAIN_DB, sqlite3_file, sqlite3_hard_heap_limit64, sqlite3_int64,
-    sqlite3_io_methods, sqlite3_vfs, sqlite3_vfs_register,
+    SQLITE_OPEN_MAIN_DB, sqlite3_file, sqlite3_int64, sqlite3_io_methods, sqlite3_vfs,
+    sqlite3_vfs_register,
 };
 
 use crate::database::Database;
@@ -52,12 +52,6 @@ pub(crate) fn offer(name: &str, database: &Arc<Mutex<Database>>) {
         Mutex::default()
     });
     registered.lock().insert(name.to_owned(), database.clone());
-}
-
-/// Limits the memory of SQLite in this process. Beyond it, statements fail with `out of memory`.
-pub(crate) fn limit_heap(bytes: i64) {
-    // SAFETY: the call takes a number and may be made at any time.
-    unsafe { sqlite3_hard_heap_limit64(bytes) };
 }
 
 /// An open file, as SQLite holds it.
