@@ -8,6 +8,7 @@
 //! reads the outcome from the store.
 
 use std::{
+    cmp::Reverse,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -288,7 +289,7 @@ impl PartitionWriter {
         }
     }
 
-    /// Merges the rows to one per key and sorts them by key, the order that SlateDB inserts fastest.
+    /// Merges the rows to one per key and sorts them by key.
     fn merged(&self, mut rows: Vec<StepRow>) -> Result<Vec<StepRow>, SnapshotError> {
         rows.iter().try_for_each(|row| check_key(&row.key))?;
         // Most keys differ in their first bytes, so the sort rarely compares whole keys.
@@ -335,22 +336,27 @@ impl PartitionWriter {
         for due in &input.drop_due {
             batch.delete(due.encode());
         }
-        for due in &input.due {
-            check_key(&due.key)?;
-            batch.put_bytes(due.encode(), Bytes::from_static(DUE_VALUE));
-        }
-        for row in rows {
-            let listing = (listing_key(&row.key), encode_stat(&row.stat));
-            if all_new || (row.newest && row.stat.version > self.meta.highest) {
-                batch.put_bytes(row.key, row.record);
-                batch.put_bytes(listing.0, listing.1);
-            } else {
-                batch.merge(row.key, row.record);
-                batch.merge(listing.0, listing.1);
-            }
+        // A batch is a B-tree, which searches each node from its smallest key. So rows go in from the greatest
+        // key down: that takes one comparison for each level.
+        let is_put =
+            |row: &StepRow| all_new || (row.newest && row.stat.version > self.meta.highest);
+        let mut listings: Vec<_> = rows.iter().map(|row| listing(row, is_put(row))).collect();
+        listings.sort_unstable_by(|a, b| (b.beginning, &b.key).cmp(&(a.beginning, &a.key)));
+        for Listing { key, stat, is_put, .. } in listings {
+            add(&mut batch, key, stat, is_put);
         }
         for (key, stat) in &input.listings {
             batch.put_bytes(listing_key(key.as_bytes()), encode_stat(stat));
+        }
+        let mut dues = input.due;
+        dues.sort_unstable_by_key(|due| Reverse(due.at_micros));
+        for due in dues {
+            check_key(&due.key)?;
+            batch.put_bytes(due.encode(), Bytes::from_static(DUE_VALUE));
+        }
+        for row in rows.into_iter().rev() {
+            let is_put = is_put(&row);
+            add(&mut batch, row.key, row.record, is_put);
         }
         batch.put_bytes(Bytes::from_static(META_KEY), meta.encode());
         Ok((batch, meta))
@@ -405,6 +411,29 @@ async fn close(db: &Db) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "snapshot writer did not close cleanly"),
         Err(_) => tracing::warn!("snapshot writer did not close within {CLOSE_DEADLINE:?}"),
+    }
+}
+
+/// The listing row of a step's record.
+struct Listing {
+    /// The [`beginning`] of `key`.
+    beginning: u128,
+    key: Bytes,
+    stat: Bytes,
+    is_put: bool,
+}
+
+fn listing(row: &StepRow, is_put: bool) -> Listing {
+    let key = listing_key(&row.key);
+    Listing { beginning: beginning(&key), key, stat: encode_stat(&row.stat), is_put }
+}
+
+/// Adds a value that replaces the key's older one, or is merged with it.
+fn add(batch: &mut WriteBatch, key: Bytes, value: Bytes, is_put: bool) {
+    if is_put {
+        batch.put_bytes(key, value);
+    } else {
+        batch.merge(key, value);
     }
 }
 
