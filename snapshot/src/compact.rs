@@ -3,8 +3,8 @@
 //! SlateDB merges tables of similar size. That removes deleted and overwritten values only if the oldest run
 //! takes part, which may never happen.
 //!
-//! So this module merges all tables into one as soon as the newer ones hold as many rows as the oldest run.
-//! This bounds the room that lost values take, and rewrites each row about twice in its life.
+//! So this module merges all tables into one as soon as such values take much room. Reasons:
+//! docs/decisions/0018.
 
 use std::{
     sync::{
@@ -15,7 +15,7 @@ use std::{
 };
 
 use slatedb::{
-    CompactorBuilder, SstReader, VersionedManifest,
+    CompactorBuilder, Db, SstReader, VersionedManifest,
     compactor::{
         CompactionScheduler, CompactionSchedulerSupplier, CompactionSpec, CompactorStateView,
         SizeTieredCompactionSchedulerSupplier, SourceId,
@@ -32,11 +32,14 @@ use crate::{
     clock::StoreClock,
     filter, settings,
     snapshots::{Shared, bounded},
+    tables::Tables,
 };
 
 /// Smaller snapshots are compacted only when they have many tables. Storing a MiB costs less than the
 /// requests of a compaction.
 const ROOM_MIN: u64 = 1 << 20;
+/// All tables are merged once lost values take this share of the records' bytes.
+const LOST_SHARE_MAX: f64 = 0.4;
 /// Bytes that a compaction merges in a microsecond, roughly.
 const BYTES_PER_MICRO: u64 = 50;
 const POLL_MIN: Duration = Duration::from_millis(100);
@@ -55,19 +58,59 @@ pub(crate) fn is_large(manifest: &VersionedManifest) -> bool {
     ROOM_MIN <= manifest.all_sst_views().map(|view| view.estimate_size()).sum()
 }
 
+/// Chooses the tables to merge. `None` if a merge would free little room, and the tables are few.
+pub(crate) async fn choose(
+    shared: &Shared,
+    partition: PartitionId,
+    db: &Db,
+    manifest: &VersionedManifest,
+) -> Result<Option<Merge>, SnapshotError> {
+    let has_many = has_many_tables(manifest);
+    let otherwise = has_many.then_some(Merge::Alike);
+    let sources = manifest.l0().len() + manifest.compacted().len();
+    if !(2..=settings::COMPACTION_SOURCES_MAX).contains(&sources) {
+        return Ok(otherwise);
+    }
+    // A compaction is due anyway, and a single run makes reads faster.
+    if has_many && is_outgrown(shared, partition, manifest).await? {
+        return Ok(Some(Merge::All));
+    }
+    if !is_large(manifest) {
+        return Ok(otherwise);
+    }
+    let frees_room = match lost_share(shared, partition, db, manifest).await {
+        Some(share) => LOST_SHARE_MAX <= share,
+        None => is_outgrown(shared, partition, manifest).await?,
+    };
+    Ok(frees_room.then_some(Merge::All).or(otherwise))
+}
+
+/// True if reads ask so many tables that a compaction is due.
+pub(crate) fn has_many_tables(manifest: &VersionedManifest) -> bool {
+    settings::COMPACT_FROM_TABLES <= manifest.l0().len()
+}
+
+/// The share of bytes that overwritten and deleted records take. `None` if it cannot be estimated.
+async fn lost_share(
+    shared: &Shared,
+    partition: PartitionId,
+    db: &Db,
+    manifest: &VersionedManifest,
+) -> Option<f64> {
+    let tables = Tables::named_by(shared, partition, manifest)?;
+    let share = bounded(shared.options.maintain_deadline, tables.lost_share(shared, db)).await;
+    share.inspect_err(|error| tracing::debug!(%partition, %error, "tables were not sampled")).ok()
+}
+
 /// True if the tables above the oldest run hold at least as many rows as that run.
 ///
 /// Limits/cost: three GETs for each table that this node has not counted before; none for a table with a
 /// local copy.
-pub(crate) async fn is_outgrown(
+async fn is_outgrown(
     shared: &Shared,
     partition: PartitionId,
     manifest: &VersionedManifest,
 ) -> Result<bool, SnapshotError> {
-    let sources = manifest.l0().len() + manifest.compacted().len();
-    if !(2..=settings::COMPACTION_SOURCES_MAX).contains(&sources) {
-        return Ok(false);
-    }
     let tables = SstReader::new(shared.db_path(partition), shared.object_store(), None, None);
     let oldest = manifest.compacted().last().map_or(&[][..], |run| run.sst_views());
     let mut rows = 0;

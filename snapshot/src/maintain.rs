@@ -25,7 +25,7 @@ use uuid::Uuid;
 use crate::{
     Maintained, SnapshotError,
     clock::{StoreClock, floor_millis},
-    compact::{self, Merge},
+    compact,
     grace::Grace,
     settings,
     snapshots::{Shared, bounded},
@@ -128,7 +128,7 @@ impl Maintenance {
         &mut self,
         shared: &Arc<Shared>,
         partition: PartitionId,
-        db: &Db,
+        db: &Arc<Db>,
     ) -> Result<Maintained, SnapshotError> {
         let mut done = Maintained::default();
         if self.running.as_ref().is_some_and(JoinHandle::is_finished) {
@@ -173,10 +173,10 @@ impl Maintenance {
         &mut self,
         shared: &Shared,
         partition: PartitionId,
-        db: &Db,
+        db: &Arc<Db>,
     ) -> Result<Option<MaintenanceWork>, SnapshotError> {
         if !shared.hold.is_on()
-            && let Some(work) = self.compaction(&db.manifest())
+            && let Some(work) = self.compaction(db)
         {
             return Ok(Some(work));
         }
@@ -193,17 +193,17 @@ impl Maintenance {
         Ok(Some(MaintenanceWork::Collect { lease_again: replaced.map(Uuid::from_u128) }))
     }
 
-    fn compaction(&mut self, manifest: &VersionedManifest) -> Option<MaintenanceWork> {
-        let has_many = manifest.l0().len() >= settings::COMPACT_FROM_TABLES;
-        let is_large = compact::is_large(manifest);
-        let is_due = has_many || (is_large && self.may_look());
+    fn compaction(&mut self, db: &Arc<Db>) -> Option<MaintenanceWork> {
+        let manifest = db.manifest();
+        let is_large = compact::is_large(&manifest);
+        let is_due = compact::has_many_tables(&manifest) || (is_large && self.may_look());
         if !is_due {
             return None;
         }
         self.looked_at = Instant::now();
         self.is_look_due = false;
         self.frees_room = is_large;
-        Some(MaintenanceWork::Compact { manifest: Box::new(manifest.clone()), has_many })
+        Some(MaintenanceWork::Compact { db: db.clone(), manifest: Box::new(manifest) })
     }
 }
 
@@ -233,7 +233,7 @@ async fn refresh(db: &Db) -> Result<(), SnapshotError> {
 enum MaintenanceWork {
     /// Merges all tables if lost values take much room. Otherwise merges tables of similar size, if there are
     /// many tables.
-    Compact { manifest: Box<VersionedManifest>, has_many: bool },
+    Compact { db: Arc<Db>, manifest: Box<VersionedManifest> },
     Collect {
         /// The checkpoint whose lease must be renewed, because readers may still use that state.
         lease_again: Option<Uuid>,
@@ -248,8 +248,8 @@ async fn run_work(
 ) -> Maintained {
     let mut done = Maintained::default();
     match work {
-        MaintenanceWork::Compact { manifest, has_many } => {
-            match run_compaction(&shared, partition, &stop, &manifest, has_many).await {
+        MaintenanceWork::Compact { db, manifest } => {
+            match run_compaction(&shared, partition, &stop, &db, &manifest).await {
                 Ok(compacted) => done.compacted = compacted,
                 Err(error) => warn!(%partition, %error, "snapshot was not compacted"),
             }
@@ -265,14 +265,11 @@ async fn run_compaction(
     shared: &Shared,
     partition: PartitionId,
     stop: &CancellationToken,
+    db: &Db,
     manifest: &VersionedManifest,
-    has_many: bool,
 ) -> Result<bool, SnapshotError> {
-    let merge = match compact::is_outgrown(shared, partition, manifest).await? {
-        true => Merge::All,
-        false if has_many => Merge::Alike,
-        false => return Ok(false),
-    };
+    let chosen = stop.run_until_cancelled(compact::choose(shared, partition, db, manifest)).await;
+    let Some(merge) = chosen.transpose()?.flatten() else { return Ok(false) };
     compact::run(shared, partition, stop, floor_millis(manifest), merge, manifest).await
 }
 

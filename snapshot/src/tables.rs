@@ -5,6 +5,7 @@
 //! docs/decisions/0016.
 
 mod block;
+mod lost;
 mod range;
 
 use std::{
@@ -22,7 +23,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slatedb::{
-    BloomFilter, BloomFilterPolicy, CacheTarget, DbCacheManagerOps as _, DbReader, Filter as _,
+    BloomFilter, BloomFilterPolicy, CacheTarget, DbCacheManagerOps, DbReader, Filter as _,
     FilterQuery, MergeOperator as _, SstFile, SstIndex, SstReader, ValueDeletable,
     VersionedManifest,
     db_cache::{CachedEntry, CachedKey},
@@ -98,10 +99,41 @@ impl Drop for Room {
 }
 
 impl Tables {
-    /// The tables of a state. `None` if a table shows only a part of its keys, as in a clone with another
-    /// number of partitions.
+    /// The tables of the newest state that this node reads. Tables that it no longer names leave the cache.
+    /// `None` as for [`Self::named_by`].
     pub(crate) fn of(
         shared: &Arc<Shared>,
+        partition: PartitionId,
+        manifest: &VersionedManifest,
+    ) -> Option<Self> {
+        let mut by_partition = shared.tables.by_partition.lock();
+        let known = by_partition.entry(partition).or_default();
+        let tables = Self::reusing(known, shared, partition, manifest)?;
+        let named: HashSet<_> =
+            tables.levels.iter().flatten().map(|table| table.file.id()).collect();
+        let mut gone: Vec<_> = known.iter().filter_map(Weak::upgrade).collect();
+        gone.retain(|table| !named.contains(&table.file.id()));
+        if !gone.is_empty() {
+            shared.options.upkeep.spawn(&shared.tasks, forget(shared.clone(), gone));
+        }
+        *known = tables.levels.iter().flatten().map(Arc::downgrade).collect();
+        Some(tables)
+    }
+
+    /// The tables of any state. `None` if a table shows only a part of its keys, as in a clone with another
+    /// number of partitions.
+    pub(crate) fn named_by(
+        shared: &Shared,
+        partition: PartitionId,
+        manifest: &VersionedManifest,
+    ) -> Option<Self> {
+        let known = shared.tables.by_partition.lock().get(&partition).cloned().unwrap_or_default();
+        Self::reusing(&known, shared, partition, manifest)
+    }
+
+    fn reusing(
+        known: &[Weak<Table>],
+        shared: &Shared,
         partition: PartitionId,
         manifest: &VersionedManifest,
     ) -> Option<Self> {
@@ -109,8 +141,6 @@ impl Tables {
         if !manifest.segments().is_empty() || !manifest.all_sst_views().all(is_whole) {
             return None;
         }
-        let mut by_partition = shared.tables.by_partition.lock();
-        let known = by_partition.entry(partition).or_default();
         let known_by_id: HashMap<_, _> =
             known.iter().filter_map(Weak::upgrade).map(|table| (table.file.id(), table)).collect();
         let homes: HashMap<SsTableId, &str> = manifest
@@ -135,15 +165,7 @@ impl Tables {
         let newest = manifest.l0().iter().map(|view| Some(vec![table(view)?]));
         let runs =
             manifest.compacted().iter().map(|run| run.sst_views().iter().map(table).collect());
-        let levels: Vec<Vec<_>> = newest.chain(runs).collect::<Option<_>>()?;
-        let named: HashSet<_> = levels.iter().flatten().map(|table| table.file.id()).collect();
-        let gone: Vec<_> =
-            known_by_id.into_values().filter(|table| !named.contains(&table.file.id())).collect();
-        if !gone.is_empty() {
-            shared.options.upkeep.spawn(&shared.tasks, forget(shared.clone(), gone));
-        }
-        *known = levels.iter().flatten().map(Arc::downgrade).collect();
-        Some(Self { levels })
+        Some(Self { levels: newest.chain(runs).collect::<Option<_>>()? })
     }
 
     /// Loads all filters and indexes, one table after the other. Ends at the first error, and with `db`.
@@ -156,7 +178,7 @@ impl Tables {
         async move {
             for table in tables {
                 let Some(db) = db.upgrade() else { return };
-                if bounded(STORE_DEADLINE, table.guide(&shared, &db)).await.is_err() {
+                if bounded(STORE_DEADLINE, table.guide(&shared, &*db)).await.is_err() {
                     return;
                 }
             }
@@ -327,12 +349,20 @@ impl Table {
         self.file.info().last_entry.as_ref()
     }
 
-    async fn guide(&self, shared: &Shared, db: &DbReader) -> Result<&Guide, SnapshotError> {
+    async fn guide(
+        &self,
+        shared: &Shared,
+        db: &(dyn DbCacheManagerOps + Sync),
+    ) -> Result<&Guide, SnapshotError> {
         self.guide.get_or_try_init(|| Box::pin(self.load(shared, db))).await
     }
 
     /// Reads filter and index through the block cache, so that the next start also finds them there.
-    async fn load(&self, shared: &Shared, db: &DbReader) -> Result<Guide, SnapshotError> {
+    async fn load(
+        &self,
+        shared: &Shared,
+        db: &(dyn DbCacheManagerOps + Sync),
+    ) -> Result<Guide, SnapshotError> {
         let info = self.file.info();
         let bytes = usize::try_from(info.filter_len + info.index_len).unwrap_or(usize::MAX);
         let mut room =
@@ -400,13 +430,17 @@ impl Table {
         block: usize,
     ) -> Option<(Arc<TableFile>, Range<u64>)> {
         let copy = shared.copies.file(&self.name).filter(|copy| copy.format == block::FORMAT)?;
+        Some((copy, guide.index.get(block)?.0..self.block_begin(guide, block + 1)))
+    }
+
+    /// The offset of a block. After the last block, the offset at which that one ends.
+    fn block_begin(&self, guide: &Guide, block: usize) -> u64 {
         let info = self.file.info();
-        let end = match guide.index.get(block + 1) {
-            Some((next, _)) => next,
+        match guide.index.get(block) {
+            Some((begin, _)) => begin,
             None if 0 < info.filter_len => info.filter_offset,
             None => info.index_offset,
-        };
-        Some((copy, guide.index.get(block)?.0..end))
+        }
     }
 }
 

@@ -92,6 +92,51 @@ async fn values_that_are_overwritten_again_and_again_take_the_room_of_a_few_copi
 }
 
 #[tokio::test(start_paused = true)]
+async fn records_that_were_only_inserted_are_not_written_again() {
+    let world = World::memory();
+    let node = world.node().await;
+    let mut writer = node.writer(P).await.expect("a writer");
+    write_all(&mut writer, 10, 0).await;
+    let loaded = bytes_of_tables(&world).await;
+    assert_eq!(rest(&world, &mut writer, 30).await, 0);
+    assert_eq!(bytes_of_tables(&world).await, loaded);
+    node.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_few_deleted_large_values_free_their_room_among_many_small_ones() {
+    let world = World::memory();
+    let node = world.node().await;
+    let mut writer = node.writer(P).await.expect("a writer");
+    let large = |i: u64| row(&format!("large{i}"), i + 1, &"x".repeat(1 << 20), true);
+    writer.step(step((0..8).map(large).collect(), 1)).await.expect("a step");
+    // So many steps put all records into one run.
+    write_all(&mut writer, 30, 1).await;
+    let delete = |i: u64| row(&format!("large{i}"), 3 * KEYS, "", true);
+    writer.step(step((0..8).map(delete).collect(), 100)).await.expect("a step");
+
+    rest(&world, &mut writer, 10).await;
+    let reader = node.reader_latest(P).await.expect("a look").expect("a reader");
+    assert!(reader.table_bytes() < 4 << 20, "{} bytes", reader.table_bytes());
+    assert!(text(&reader, "k7").await.is_some());
+    node.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn overwritten_values_free_their_room_also_without_memory_for_filters() {
+    let world = World::memory();
+    let node = world.node_with(SnapshotOptions { metadata_bytes: 0, ..options() }).await;
+    let mut writer = node.writer(P).await.expect("a writer");
+    write_all(&mut writer, 2, 0).await;
+    let one = bytes_of_tables(&world).await;
+    write_all(&mut writer, 2, 1).await;
+    rest(&world, &mut writer, 10).await;
+    let reader = node.reader_latest(P).await.expect("a look").expect("a reader");
+    assert!(2 * reader.table_bytes() < 3 * one, "{} of {one} bytes", reader.table_bytes());
+    node.close().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_small_snapshot_is_left_alone_at_rest() {
     let world = World::memory();
     let node = world.node().await;
