@@ -40,7 +40,7 @@ pub use message::{
     ListingQuery, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip, PartitionScrub,
     PartitionStanding, PrepareOutcome, PutOutcome, Request, RequestClass, Response,
     SCRUB_TEXT_BYTES_MAX, ScrubOrder, ScrubReport, Standing, StatAnswer, StepAnnouncement,
-    TailEntry,
+    TailEntry, decode_hot_keys, encode_hot_keys,
 };
 pub use metrics::RpcMetrics;
 pub use network::{

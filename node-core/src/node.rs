@@ -16,6 +16,7 @@ mod open;
 mod rival;
 mod root;
 mod startup;
+mod warming;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -481,6 +482,7 @@ impl Node {
         self.tasks.close();
         self.tasks.wait().await;
         self.snapshotter.close().await;
+        self.save_hot_keys(&self.hot_keys()).await;
         let engine = self.replica.engine().clone();
         engine.snapshots().close().await;
         let blocking = engine.journal().blocking().clone();

@@ -173,6 +173,10 @@ impl Replica {
                     self.engine.fetch(partition, &keys).await.map_err(rpc_error)?;
                 Ok(Response::Fetch { records, more })
             }
+            Request::HotKeys { partition } => {
+                self.exists(partition)?;
+                Ok(Response::HotKeys { keys: self.engine.hot_keys(partition) })
+            }
             Request::Step(announcement) => self.on_step(announcement).await,
             Request::Configuration { above } => {
                 let current = self.config.current();

@@ -28,3 +28,4 @@ mod schedules;
 mod serving;
 mod steps;
 mod store_requests;
+mod warming;

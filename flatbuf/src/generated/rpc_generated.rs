@@ -6,10 +6,10 @@ extern crate alloc;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_BODY: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_BODY: u8 = 39;
+pub const ENUM_MAX_BODY: u8 = 41;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_BODY: [Body; 40] = [
+pub const ENUM_VALUES_BODY: [Body; 42] = [
   Body::NONE,
   Body::HelloRequest,
   Body::HelloAnswer,
@@ -50,6 +50,8 @@ pub const ENUM_VALUES_BODY: [Body; 40] = [
   Body::ListAnswer,
   Body::SegmentRequest,
   Body::SegmentAnswer,
+  Body::HotKeysRequest,
+  Body::HotKeysAnswer,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -97,9 +99,11 @@ impl Body {
   pub const ListAnswer: Self = Self(37);
   pub const SegmentRequest: Self = Self(38);
   pub const SegmentAnswer: Self = Self(39);
+  pub const HotKeysRequest: Self = Self(40);
+  pub const HotKeysAnswer: Self = Self(41);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 39;
+  pub const ENUM_MAX: u8 = 41;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::HelloRequest,
@@ -141,6 +145,8 @@ impl Body {
     Self::ListAnswer,
     Self::SegmentRequest,
     Self::SegmentAnswer,
+    Self::HotKeysRequest,
+    Self::HotKeysAnswer,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -185,6 +191,8 @@ impl Body {
       Self::ListAnswer => Some("ListAnswer"),
       Self::SegmentRequest => Some("SegmentRequest"),
       Self::SegmentAnswer => Some("SegmentAnswer"),
+      Self::HotKeysRequest => Some("HotKeysRequest"),
+      Self::HotKeysAnswer => Some("HotKeysAnswer"),
       _ => None,
     }
   }
@@ -6863,6 +6871,199 @@ impl ::core::fmt::Debug for SegmentAnswer<'_> {
       ds.finish()
   }
 }
+pub enum HotKeysRequestOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct HotKeysRequest<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for HotKeysRequest<'a> {
+  type Inner = HotKeysRequest<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> HotKeysRequest<'a> {
+  pub const VT_PARTITION: ::flatbuffers::VOffsetT = 4;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    HotKeysRequest { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args HotKeysRequestArgs
+  ) -> ::flatbuffers::WIPOffset<HotKeysRequest<'bldr>> {
+    let mut builder = HotKeysRequestBuilder::new(_fbb);
+    builder.add_partition(args.partition);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn partition(&self) -> u16 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u16>(HotKeysRequest::VT_PARTITION, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for HotKeysRequest<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u16>("partition", Self::VT_PARTITION, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct HotKeysRequestArgs {
+    pub partition: u16,
+}
+impl<'a> Default for HotKeysRequestArgs {
+  #[inline]
+  fn default() -> Self {
+    HotKeysRequestArgs {
+      partition: 0,
+    }
+  }
+}
+
+pub struct HotKeysRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HotKeysRequestBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_partition(&mut self, partition: u16) {
+    self.fbb_.push_slot::<u16>(HotKeysRequest::VT_PARTITION, partition, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HotKeysRequestBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    HotKeysRequestBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<HotKeysRequest<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for HotKeysRequest<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("HotKeysRequest");
+      ds.field("partition", &self.partition());
+      ds.finish()
+  }
+}
+pub enum HotKeysAnswerOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct HotKeysAnswer<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for HotKeysAnswer<'a> {
+  type Inner = HotKeysAnswer<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> HotKeysAnswer<'a> {
+  pub const VT_KEYS: ::flatbuffers::VOffsetT = 4;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    HotKeysAnswer { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args HotKeysAnswerArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<HotKeysAnswer<'bldr>> {
+    let mut builder = HotKeysAnswerBuilder::new(_fbb);
+    if let Some(x) = args.keys { builder.add_keys(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn keys(&self) -> KeyList<'a> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<KeyList>>(HotKeysAnswer::VT_KEYS, None).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for HotKeysAnswer<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<KeyList>>("keys", Self::VT_KEYS, true)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct HotKeysAnswerArgs<'a> {
+    pub keys: Option<::flatbuffers::WIPOffset<KeyList<'a>>>,
+}
+impl<'a> Default for HotKeysAnswerArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    HotKeysAnswerArgs {
+      keys: None, // required field
+    }
+  }
+}
+
+pub struct HotKeysAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HotKeysAnswerBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_keys(&mut self, keys: ::flatbuffers::WIPOffset<KeyList<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<KeyList>>(HotKeysAnswer::VT_KEYS, keys);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HotKeysAnswerBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    HotKeysAnswerBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<HotKeysAnswer<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, HotKeysAnswer::VT_KEYS,"keys");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for HotKeysAnswer<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("HotKeysAnswer");
+      ds.field("keys", &self.keys());
+      ds.finish()
+  }
+}
 pub enum HeadOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -7542,6 +7743,36 @@ impl<'a> Head<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_hot_keys_request(&self) -> Option<HotKeysRequest<'a>> {
+    if self.body_type() == Body::HotKeysRequest {
+      self.body().map(|t| {
+       // Safety:
+       // Created from a valid Table for this object
+       // Which contains a valid union in this slot
+       unsafe { HotKeysRequest::init_from_table(t) }
+     })
+    } else {
+      None
+    }
+  }
+
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_hot_keys_answer(&self) -> Option<HotKeysAnswer<'a>> {
+    if self.body_type() == Body::HotKeysAnswer {
+      self.body().map(|t| {
+       // Safety:
+       // Created from a valid Table for this object
+       // Which contains a valid union in this slot
+       unsafe { HotKeysAnswer::init_from_table(t) }
+     })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Head<'_> {
@@ -7596,6 +7827,8 @@ impl ::flatbuffers::Verifiable for Head<'_> {
           Body::ListAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ListAnswer>>("Body::ListAnswer", pos),
           Body::SegmentRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SegmentRequest>>("Body::SegmentRequest", pos),
           Body::SegmentAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SegmentAnswer>>("Body::SegmentAnswer", pos),
+          Body::HotKeysRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<HotKeysRequest>>("Body::HotKeysRequest", pos),
+          Body::HotKeysAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<HotKeysAnswer>>("Body::HotKeysAnswer", pos),
           _ => Ok(()),
         }
      })?
@@ -7953,6 +8186,20 @@ impl ::core::fmt::Debug for Head<'_> {
         },
         Body::SegmentAnswer => {
           if let Some(x) = self.body_as_segment_answer() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Body::HotKeysRequest => {
+          if let Some(x) = self.body_as_hot_keys_request() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Body::HotKeysAnswer => {
+          if let Some(x) = self.body_as_hot_keys_answer() {
             ds.field("body", &x)
           } else {
             ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")

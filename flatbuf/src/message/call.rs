@@ -10,7 +10,7 @@ use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, VerifierOptions, WIPOffset}
 use tako_types::limits::{FRAME_HEAD_BYTES_MAX, TAIL_ENTRIES_MAX};
 
 use super::{
-    CallHead, ChangeOutcome, PrepareOutcome, Request, Response, conditional, gossip, hello,
+    CallHead, ChangeOutcome, PrepareOutcome, Request, Response, conditional, gossip, hello, hot,
     listing, read, scrub, segment, standing, step, tail, tail::TailFields, write,
 };
 use crate::{
@@ -228,6 +228,9 @@ fn write_request(builder: &mut FlatBufferBuilder<'_>, request: &Request) -> Body
         Request::Segment { partition, call: _, body: _ } => {
             (Body::SegmentRequest, segment::write_request(builder, *partition))
         }
+        Request::HotKeys { partition } => {
+            (Body::HotKeysRequest, hot::write_request(builder, *partition))
+        }
     }
 }
 
@@ -282,6 +285,8 @@ fn read_request(
         scrub::read_audit_request(table)
     } else if let Some(table) = head.body_as_list_request() {
         listing::read_request(whole, table)
+    } else if let Some(table) = head.body_as_hot_keys_request() {
+        Ok(hot::read_request(table))
     } else {
         Err(WireError::Body { found: head.body_type().0 })
     }
@@ -344,6 +349,9 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
         Response::List(page) => (Body::ListAnswer, listing::write_answer(builder, page)),
         Response::Audit(audit) => (Body::AuditAnswer, scrub::write_audit_answer(builder, *audit)),
         Response::Segment { .. } => (Body::SegmentAnswer, segment::write_answer(builder)),
+        Response::HotKeys { keys } => {
+            (Body::HotKeysAnswer, hot::write_answer(builder, keys).as_union_value())
+        }
     }
 }
 
@@ -403,6 +411,8 @@ fn read_response(
         Ok(scrub::read_audit_answer(table))
     } else if let Some(table) = head.body_as_list_answer() {
         listing::read_answer(whole, table)
+    } else if let Some(table) = head.body_as_hot_keys_answer() {
+        Ok(Response::HotKeys { keys: hot::read_answer(whole, table)? })
     } else {
         Err(WireError::Body { found: head.body_type().0 })
     }

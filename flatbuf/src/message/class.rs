@@ -49,6 +49,7 @@ impl Request {
             | Self::Step(_)
             | Self::ForceStep { .. }
             | Self::Scrub(_)
+            | Self::HotKeys { .. }
             | Self::Audit { .. } => RequestClass::Background,
         }
     }

@@ -12,6 +12,7 @@ mod class;
 mod conditional;
 mod gossip;
 mod hello;
+mod hot;
 mod list;
 mod listing;
 mod read;
@@ -27,6 +28,7 @@ mod write;
 
 pub(crate) use call::{Answer, decode_request, decode_response, encode_request, encode_response};
 pub use class::RequestClass;
+pub use hot::{decode_hot_keys, encode_hot_keys};
 pub use scrub::TEXT_BYTES_MAX as SCRUB_TEXT_BYTES_MAX;
 pub use types::{
     AuditAnswer, CallHead, ChangeOutcome, Condition, Edit, GossipState, JournalScrub, Listing,

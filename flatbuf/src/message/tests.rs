@@ -193,6 +193,7 @@ fn requests() -> Vec<(&'static str, Request)> {
         ("force-step", Request::ForceStep { partition }),
         ("configuration", Request::Configuration { above: 4 }),
         ("health", Request::Health),
+        ("hot-keys", Request::HotKeys { partition }),
         ("standing", Request::Standing { from: PartitionId(3) }),
         ("scrub", Request::Scrub(ScrubOrder::default())),
         (
@@ -398,6 +399,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
         ("fetch-none", Ok(Response::Fetch { records: vec![], more: false })),
         ("gossip", Ok(Response::Gossip(gossip()))),
         ("step", Ok(Response::Step { step })),
+        ("hot-keys", Ok(Response::HotKeys { keys: vec![key("a"), key("bc")] })),
         ("force-step", Ok(Response::ForceStep { step })),
         (
             "configuration",

@@ -172,6 +172,11 @@ pub enum Request {
         /// Its body.
         body: Bytes,
     },
+    /// Asks for a sample of the keys that the replica reads most.
+    HotKeys {
+        /// The partition.
+        partition: PartitionId,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -283,6 +288,11 @@ pub enum Response {
         answer: Bytes,
         /// Its body.
         body: Bytes,
+    },
+    /// Answers [`Request::HotKeys`].
+    HotKeys {
+        /// The keys, in no order.
+        keys: Vec<StoredKey>,
     },
 }
 

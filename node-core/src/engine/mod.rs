@@ -13,6 +13,7 @@
 mod audit;
 mod cache;
 mod conditional;
+mod hot;
 mod index;
 mod list;
 mod memtable;

@@ -16,7 +16,9 @@ use tako_snapshot::{Meta, PartitionReader};
 use tako_types::{DigestMap, Incarnation, Kind, Lsn, NodeId, StepNumber, StoredKey, Version};
 use tokio::sync::Notify;
 
-use super::{cache::RecordCache, index::Index, promise::Promises, voting_state::VotingState};
+use super::{
+    cache::RecordCache, hot::HotKeys, index::Index, promise::Promises, voting_state::VotingState,
+};
 
 /// One step of a partition's snapshot, as this node sees it; immutable.
 pub struct View {
@@ -70,6 +72,7 @@ pub(crate) struct Inner {
     pub(crate) promises: Promises,
     /// Decides if this node's answers count as votes.
     pub(crate) voting_state: VotingState,
+    pub(crate) hot: HotKeys,
 }
 
 impl Inner {

@@ -39,7 +39,8 @@ impl Engine {
     pub async fn vote(&self, p: PartitionId, key: &StoredKey) -> Result<Vote, EngineError> {
         let partition = self.partition(p);
         let (view, held, installs, cached) = {
-            let inner = partition.lock();
+            let mut inner = partition.lock();
+            inner.hot.on_read(key, self.options.partitions_log2);
             let may_hold = |reader: &PartitionReader| !reader.rules_out(key.as_bytes());
             if let Some(vote) = self.look_in_memory(&inner, key, may_hold) {
                 return Ok(vote);
@@ -81,10 +82,11 @@ impl Engine {
 
     /// The vote of a voting node, if its own or the system's memory has the record; never waits.
     pub fn vote_at_once(&self, p: PartitionId, key: &StoredKey) -> Option<Vote> {
-        let inner = self.partition(p).lock();
+        let mut inner = self.partition(p).lock();
         if !inner.voting_state.votes(inner.step()) {
             return None;
         }
+        inner.hot.on_read(key, self.options.partitions_log2);
         let vote = self.look_in_memory(&inner, key, |_| true);
         if vote.is_some() || inner.index.get(key).is_some() {
             return vote;

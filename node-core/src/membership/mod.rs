@@ -50,7 +50,7 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
-    fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.failures < FAILURES_SUSPECT && self.heard.elapsed() < SILENT_AFTER
     }
 }

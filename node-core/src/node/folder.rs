@@ -79,6 +79,10 @@ impl Folder {
         &self.data
     }
 
+    pub(super) fn disk(&self) -> Arc<dyn Disk> {
+        self.disk.clone()
+    }
+
     pub(super) fn etc(&self) -> &Path {
         &self.etc
     }

@@ -154,6 +154,8 @@ impl Node {
         self.spawn_snapshotter();
         let healing = self.healer.clone().run(self.background.clone());
         engine.snapshots().upkeep().spawn(&self.tasks, healing);
+        let warming = self.background.clone().run_until_cancelled_owned(self.clone().keep_warm());
+        engine.snapshots().upkeep().spawn(&self.tasks, warming);
     }
 
     fn spawn_snapshotter(&self) {

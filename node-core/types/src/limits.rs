@@ -88,6 +88,12 @@ pub const PROMISES_MAX: usize = 1_024;
 /// Most entries in one Tail answer. The caller asks for more with another call.
 pub const TAIL_ENTRIES_MAX: usize = 16_384;
 
+/// Most keys that a node remembers as hot, in all partitions together. A node that starts reads them first.
+pub const HOT_KEYS_MAX: usize = 32_768;
+
+/// Longer stored keys are not remembered as hot.
+pub const HOT_KEY_BYTES_MAX: usize = 512;
+
 /// Most siblings of one key of `/store`: values from clients that did not know of each other's
 /// writes.
 pub const SIBLINGS_MAX: usize = 64;
