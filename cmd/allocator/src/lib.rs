@@ -19,3 +19,13 @@ pub fn delay_purges() {
     // SAFETY: the call stores a number in a static table, and checks the option's range itself.
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 500) }
 }
+
+/// Lets the system back new memory with huge pages, or forbids it. They are allowed until the first call, so
+/// call this at the start. Only Linux has them.
+pub fn allow_huge_pages(is_allowed: bool) {
+    // This fails only where the system has no such switch, or a sandbox hides it.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(!is_allowed);
+    #[cfg(not(target_os = "linux"))]
+    let _ = is_allowed;
+}

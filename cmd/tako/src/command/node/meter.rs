@@ -27,6 +27,12 @@ pub(super) fn meter(var: PathBuf, memory: Option<u64>) -> Meter {
     })
 }
 
+/// Resident memory of this process alone.
+pub(super) fn resident_bytes() -> Option<u64> {
+    let (_, pages) = parse(&fs::read_to_string("/proc/self/stat").ok()?)?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
 /// Clock ticks so far, and resident pages.
 fn used() -> Option<(u64, u64)> {
     let of = |process: &str| parse(&fs::read_to_string(format!("/proc/{process}/stat")).ok()?);

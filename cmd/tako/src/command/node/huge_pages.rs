@@ -1,0 +1,40 @@
+//! Decides when a node's memory may come in huge pages.
+//!
+//! Gigabytes of small records are read and written faster in huge pages. But the system also fills the gaps in
+//! them. So they are off for a small process, when memory is short, and after much of it was freed.
+
+use std::time::Duration;
+
+use super::meter;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Smaller processes gain little. Clearing a huge page also stalls a request while many processes start.
+const RESIDENT_BYTES_MIN: u64 = 256 << 20;
+
+/// Switches huge pages on and off for a node that may use `memory` bytes. Returns if it cannot measure its use.
+pub(super) async fn follow_use(memory: u64) {
+    let mut highest = 0;
+    while let Some(resident) = meter::resident_bytes() {
+        highest = resident.max(highest);
+        tako_allocator::allow_huge_pages(are_worth_it(resident, highest, memory));
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+fn are_worth_it(resident: u64, highest: u64, memory: u64) -> bool {
+    (RESIDENT_BYTES_MIN.max(highest / 2)..memory / 2).contains(&resident)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn huge_pages_are_for_large_processes_that_have_room_and_did_not_shrink() {
+        let mib = |resident: u64, highest: u64| {
+            super::are_worth_it(resident << 20, highest << 20, 8 << 30)
+        };
+        assert!(mib(300, 300) && mib(2_000, 3_000));
+        assert!(!mib(200, 200), "small");
+        assert!(!mib(4_100, 4_100), "memory is short");
+        assert!(!mib(400, 1_200), "most was freed");
+    }
+}
