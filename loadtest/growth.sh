@@ -2,19 +2,22 @@
 # Shows what ten times the keys cost. Two single nodes get KEYS and ten times as many values of 100 bytes. Each
 # is loaded, read, restarted, moved to a new node, and emptied. Every key is verified before and after the move.
 # Writing ends when all records are in the store. Otherwise the smaller node would do its steps afterwards.
-# That adds up to one snapshot interval to both times, so also compare the processor time.
+# That adds up to one snapshot interval to both times, so also compare the processor time. The nodes take turns
+# at reading a tenth of their keys, so that a slow spell of the machine affects both.
 #
 #   loadtest/growth.sh [KEYS]        default: 1000000
 #
-# TAKO=PROGRAM and COMPARE=PROGRAM replace the programs that are otherwise built here. Needs curl and python3.
+# TAKO, COMPARE and LEAST_READS name programs to use in place of those built here. Needs curl and python3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tako=${TAKO:-target/release/tako} compare=${COMPARE:-target/release/examples/compare}
 [[ -n ${TAKO:-} ]] || cargo build --quiet --release --package tako
 [[ -n ${COMPARE:-} ]] || cargo build --quiet --release --package tako-loadtest --example compare
+least=${LEAST_READS:-target/release/examples/least_reads}
+[[ -n ${LEAST_READS:-} ]] || cargo build --quiet --release --package tako-loadtest --example least_reads
 keys=("${1:-1000000}" $((10 * ${1:-1000000})))
 folder=$(mktemp -d)
-declare -A pids
+declare -A pids ticks
 trap 'kill "${pids[@]}" 2> /dev/null || true; wait; rm -rf "$folder"' EXIT
 read -r -a ports < <(python3 -c '
 import socket
@@ -49,7 +52,7 @@ await() {
     tail "$folder/log" >&2
     exit 1
 }
-ask() { "$compare" "$@" --keys "${keys[c]}" --value-bytes 100 "127.0.0.1:$(port 1)"; }
+ask() { "$compare" "$@" --keys "${upto:-${keys[c]}}" --value-bytes 100 "127.0.0.1:$(port 1)"; }
 write() { # LOAD
     ask "$1"
     for _ in $(seq 3000); do
@@ -71,7 +74,13 @@ seconds() { # COMMAND…
     figure=$((${EPOCHREALTIME//[.,]/} - began))e-6
 }
 rate() { figure=$(ask get --all-keys --filled --rounds 1 --seconds 2 2> /dev/null | awk 'END { print $4 }'); }
-processor() { figure=$(awk -v tick="$(getconf CLK_TCK)" '{ print ($14 + $15) / tick }' "/proc/${pids[${c}n$n]}/stat"); }
+processor() { # since the last call for this node
+    local pid=${pids[${c}n$n]} before
+    before=${ticks[$pid]:-0}
+    ticks[$pid]=$(awk '{ print $14 + $15 }' "/proc/$pid/stat")
+    figure=$(((ticks[$pid] - before) * 1000 / $(getconf CLK_TCK)))e-3
+}
+least_reads() { figure=$("$least" "$folder/least" "${keys[c]}"); }
 memory() { figure=$(awk '/VmRSS/ { print $2 / 1024 }' "/proc/${pids[${c}n$n]}/status"); }
 stored() { figure=$(du -sm "$folder/$c/store" | cut -f1); }
 row() { # TITLE FIGURE…
@@ -80,8 +89,19 @@ row() { # TITLE FIGURE…
         "${@:2}"
         figures+=("$figure")
     done
-    awk -v title="$1" '{ printf "| %s | %.1f | %.1f | %.2f |\n", title, $1, $2, $2 / $1 }' <<< "${figures[*]}"
+    print_row "$1" "${figures[@]}"
 }
+row_of_get_all() { # TITLE
+    local micros=(0 0) tenth
+    for tenth in {1..10}; do
+        for c in 0 1; do
+            upto=$((keys[c] * tenth / 10)) seconds ask get-all --skip $((keys[c] * (tenth - 1) / 10))
+            ((micros[c] += ${figure%e-6}))
+        done
+    done
+    print_row "$1" "${micros[@]/%/e-6}"
+}
+print_row() { awk -v title="$1" '{ printf "| %s | %.1f | %.1f | %.2f |\n", title, $1, $2, $2 / $1 }' <<< "$2 $3"; }
 
 n=1
 for c in 0 1; do
@@ -90,7 +110,7 @@ done
 printf '| | %s keys | %s keys | ratio |\n|---|---|---|---|\n' "${keys[@]}"
 row 'set all, s' seconds write set-all
 row 'processor time of the node for that, s' processor
-row 'get all, s' seconds ask get-all
+row_of_get_all 'get all, s'
 for _ in 1 2 3 4 5; do row 'random gets per second' rate; done
 row 'memory, MiB' memory
 row 'store, with files not yet collected, MiB' stored
@@ -98,5 +118,8 @@ row 'stop and start, s' seconds restart
 n=2
 row 'move, s' seconds move
 for c in 0 1; do n=1 stop_node; done
-row 'get all at the new node, s' seconds ask get-all
+row_of_get_all 'get all at the new node, s'
+row 'the same by the least program, s' least_reads
+for c in 0 1; do processor; done
 row 'delete all, s' seconds write delete-all
+row 'processor time of the node for that, s' processor

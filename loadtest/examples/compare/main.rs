@@ -36,6 +36,9 @@ struct Args {
     depth: usize,
     #[arg(long, default_value_t = 10_000)]
     keys: usize,
+    /// Leave out so many keys at the beginning, in the loads that visit every key once
+    #[arg(long, default_value_t = 0)]
+    skip: usize,
     #[arg(long, default_value_t = 1024)]
     value_bytes: usize,
     /// Request all keys equally often, in place of a few thousand keys repeatedly; the client then needs
@@ -185,7 +188,7 @@ async fn each_key(args: &Args, server: &Server) -> anyhow::Result<()> {
     for client in 0..CLIENTS {
         let mut connection = Client::connect(&server.address).await?;
         let (protocol, args) = (server.protocol, args.clone());
-        let mut numbers = (client..args.keys).step_by(CLIENTS).peekable();
+        let mut numbers = (args.skip + client..args.keys).step_by(CLIENTS).peekable();
         clients.spawn(async move {
             while numbers.peek().is_some() {
                 let mut turn = protocol::Turn::default();
