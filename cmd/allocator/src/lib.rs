@@ -20,8 +20,20 @@ pub fn delay_purges() {
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 500) }
 }
 
-/// Lets the system back new memory with huge pages, or forbids it. They are allowed until the first call, so
-/// call this at the start. Only Linux has them.
+/// Forbids huge pages before the first allocation, which the Rust runtime makes before `main`.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "the loader runs the functions of this section before `main`")]
+#[used]
+// SAFETY: the function only makes a system call, which needs nothing of the runtime.
+#[unsafe(link_section = ".init_array")]
+static AT_START: extern "C" fn() = {
+    extern "C" fn forbid_huge_pages() {
+        allow_huge_pages(false);
+    }
+    forbid_huge_pages
+};
+
+/// Lets the system back new memory with huge pages, or forbids it, as at the start. Only Linux has them.
 pub fn allow_huge_pages(is_allowed: bool) {
     // This fails only where the system has no such switch, or a sandbox hides it.
     #[cfg(target_os = "linux")]

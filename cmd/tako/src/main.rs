@@ -47,7 +47,6 @@ use crate::{
 };
 
 fn main() -> ExitCode {
-    tako_allocator::allow_huge_pages(false);
     tako_allocator::delay_purges();
     if let Some(code) = sql_worker::run_if_asked() {
         return code;

@@ -3,6 +3,7 @@
 use std::{io::Write, process::ExitCode};
 
 use clap::Parser;
+use tako_allocator as _;
 use tako_sim::command::{SimArgs, sim};
 
 /// Runs whole clusters under simulated faults and checks what clients saw
@@ -14,7 +15,6 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    tako_allocator::allow_huge_pages(false);
     let arguments = Arguments::parse();
     let own = std::env::current_exe().map(|path| path.display().to_string());
     let result = match own {
