@@ -522,6 +522,29 @@ async fn a_set_that_is_too_long_leaves_no_old_value_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_connection_keeps_its_order_and_its_input_while_it_changes_threads() {
+    let place = Place::one().await;
+    let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("a port");
+    let mut client = Client(TcpStream::connect(listener.address()).await.expect("connected"));
+    let gateway = Gateway::new(place.nodes[0].serving.clone(), GatewayOptions::default());
+    let shutdown = CancellationToken::new();
+    let served = tokio::spawn(serve_memcached_on_threads(1, listener, gateway, shutdown.clone()));
+    let gets = "get k\r\n".repeat(16);
+    client.send(b"set k 0 0 2\r\n0").await;
+    for n in 0..10 {
+        client.says(&format!("{n}\r\n"), "STORED\r\n").await;
+        let values = format!("VALUE k 0 2\r\n0{n}\r\nEND\r\n").repeat(16);
+        // The connection moves with half a request in its input.
+        client.says(&format!("{gets}get "), &values).await;
+        client.says(&format!("{}set k 0 0 2\r\n0", &gets[4..]), &values).await;
+    }
+    // The shutdown also ends a connection on the shared threads.
+    shutdown.cancel();
+    timeout(PATIENCE, served).await.expect("in time").expect("no panic").expect("threads");
+    assert_eq!(client.0.read(&mut [0]).await.expect("an orderly end"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_port_on_threads_of_its_own_has_one_count_and_ends_with_its_connections() {
     let place = Place::one().await;
     let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("a port");

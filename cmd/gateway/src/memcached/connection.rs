@@ -22,7 +22,10 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::{Instant, sleep_until},
 };
-use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+use tokio_util::{
+    sync::{CancellationToken, WaitForCancellationFuture},
+    task::AbortOnDropHandle,
+};
 
 use super::{
     Port,
@@ -53,6 +56,9 @@ const READ_BYTES: usize = 4 << 10;
 /// Reads continue up to this length while more bytes are available. Requests that arrive together
 /// then share one group of the journal.
 const READ_AHEAD_BYTES: usize = 32 << 10;
+/// A connection that sends this many reads at once, and no write, moves to the shared threads. The reads then cost
+/// more than waking another thread.
+const MANY_READS_MIN: usize = 12;
 
 thread_local! {
     /// An empty buffer for answers. The connections of a thread use it in turn, so it stays in the processor's
@@ -65,7 +71,7 @@ pub(super) async fn run(stream: BoxStream, port: Arc<Port>, shutdown: Cancellati
     add(&port.counters.total_connections, 1);
     add(&port.counters.curr_connections, 1);
     let stream = ClientStream::new(stream, port.gateway.options.body_stall);
-    let mut connection = Connection {
+    let connection = Connection {
         port: port.clone(),
         stream,
         input: BytesMut::new(),
@@ -77,14 +83,13 @@ pub(super) async fn run(stream: BoxStream, port: Arc<Port>, shutdown: Cancellati
         is_large: false,
         running: FuturesOrdered::new(),
         keys: KeyMap::default(),
+        arrived: Use::default(),
         door: ConnectionAccess::new(port.gateway.options.access.clone()),
     };
     // A token of its own, because each wait locks the token.
     let shutdown = shutdown.child_token();
     // An error of the connection needs no handling: the client has seen it.
-    if connection.serve(&shutdown).await.is_ok() {
-        let _ = connection.stream.shutdown().await;
-    }
+    let _ = connection.serve_to_end(&shutdown).await;
     port.counters.curr_connections.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
 }
 
@@ -98,7 +103,7 @@ struct EndedRequest {
     _share: Option<Share>,
 }
 
-/// Number of running requests that read and write a key.
+/// Numbers of operations that read and write.
 #[derive(Default)]
 struct Use {
     reads: usize,
@@ -121,7 +126,10 @@ struct Connection {
     /// True if the input buffer grew for a large request.
     is_large: bool,
     running: FuturesOrdered<Running>,
+    /// The running requests of each key.
     keys: KeyMap<Use>,
+    /// The operations that the last input brought.
+    arrived: Use,
     door: ConnectionAccess,
 }
 
@@ -138,8 +146,50 @@ enum Flow {
     End,
 }
 
+/// The threads that serve a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Threads {
+    Own,
+    Shared,
+}
+
 impl Connection {
-    async fn serve(&mut self, shutdown: &CancellationToken) -> std::io::Result<()> {
+    /// Serves on this thread, and on the shared ones while the client sends many reads at once.
+    async fn serve_to_end(mut self, shutdown: &CancellationToken) -> std::io::Result<()> {
+        while let Flow::On = self.serve(shutdown, Threads::Own).await?
+            && let Some(shared) = self.port.shared_threads.clone()
+        {
+            let shutdown = shutdown.clone();
+            let away = async move { (self.serve(&shutdown, Threads::Shared).await, self) };
+            let flow;
+            (flow, self) = match AbortOnDropHandle::new(shared.spawn(away)).await {
+                Ok(back) => back,
+                Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+                Err(ended) => return Err(ended.into()),
+            };
+            if let Flow::End = flow? {
+                break;
+            }
+        }
+        self.stream.shutdown().await
+    }
+
+    /// The threads that suit the last input. `None` if it had no request, or the port has no threads of its own.
+    fn best_threads(&mut self) -> Option<Threads> {
+        self.port.shared_threads.as_ref()?;
+        match std::mem::take(&mut self.arrived) {
+            Use { reads: 0, writes: 0 } => None,
+            Use { reads: MANY_READS_MIN.., writes: 0 } => Some(Threads::Shared),
+            _ => Some(Threads::Own),
+        }
+    }
+
+    /// Serves until the connection ends, or other threads suit it better than those `here`.
+    async fn serve(
+        &mut self,
+        shutdown: &CancellationToken,
+        here: Threads,
+    ) -> std::io::Result<Flow> {
         let mut stopped = pin!(shutdown.cancelled());
         loop {
             let wanted = loop {
@@ -149,7 +199,7 @@ impl Connection {
                     next => {
                         if let Flow::End = self.take(next).await? {
                             self.finish().await?;
-                            return self.send().await;
+                            return self.send().await.map(|()| Flow::End);
                         }
                     }
                 }
@@ -160,8 +210,11 @@ impl Connection {
                 // A connection that may stay idle does not keep a large buffer.
                 self.input = BytesMut::new();
             }
+            if self.best_threads().is_some_and(|best| best != here) {
+                return Ok(Flow::On);
+            }
             if !self.receive(wanted, stopped.as_mut()).await? {
-                return Ok(());
+                return Ok(Flow::End);
             }
         }
     }
@@ -278,6 +331,9 @@ impl Connection {
     async fn begin(&mut self, request: Request) -> std::io::Result<()> {
         let Request { mut operations, reply } = request;
         let moment = self.moment.take();
+        for one in &operations {
+            if one.is_read() { self.arrived.reads += 1 } else { self.arrived.writes += 1 }
+        }
         let prefix = &self.port.gateway.options.memcached_prefix;
         if !prefix.is_empty() {
             operations.iter_mut().for_each(|operation| operation.behind(prefix));

@@ -36,6 +36,7 @@ use std::sync::Arc;
 
 use tako_boxed::boxed;
 use tako_flatbuf::Listener;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 pub use self::threads::serve_memcached_on_threads;
@@ -47,11 +48,13 @@ struct Port {
     gateway: Arc<Gateway>,
     counters: Counters,
     accesses: Accesses,
+    /// The runtime of the other ports, if this one has threads of its own.
+    shared_threads: Option<Handle>,
 }
 
 impl Port {
     fn new(gateway: Arc<Gateway>) -> Self {
-        Self { gateway, counters: Counters::new(), accesses: Accesses::new() }
+        Self { gateway, counters: Counters::new(), accesses: Accesses::new(), shared_threads: None }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A request is short, so handing it to another thread costs more than the request itself. Here a connection stays
 //! on its thread. All requests that arrive there together also share one group of the journal.
+//! Only a connection that sends many reads at once moves to the caller's threads, to use all cores.
 
 use std::{io, sync::Arc, thread};
 
@@ -10,7 +11,7 @@ use futures::future::join_all;
 use tako_boxed::boxed;
 use tako_flatbuf::{BoxStream, Listener};
 use tokio::{
-    runtime::Builder,
+    runtime::{Builder, Handle},
     sync::{Mutex, oneshot},
 };
 use tokio_util::sync::CancellationToken;
@@ -51,7 +52,7 @@ pub async fn serve_memcached_on_threads(
 ) -> io::Result<()> {
     let threads = threads.max(1);
     let connections_max = gateway.options.connections_max.div_ceil(threads);
-    let port = Arc::new(Port::new(gateway));
+    let port = Arc::new(Port { shared_threads: Some(Handle::current()), ..Port::new(gateway) });
     let (listener, turn) = (Arc::from(listener), Arc::default());
     let mut ended = Vec::with_capacity(threads);
     let mut failure = None;
