@@ -6,10 +6,10 @@ extern crate alloc;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_BODY: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_BODY: u8 = 41;
+pub const ENUM_MAX_BODY: u8 = 40;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_BODY: [Body; 42] = [
+pub const ENUM_VALUES_BODY: [Body; 41] = [
   Body::NONE,
   Body::HelloRequest,
   Body::HelloAnswer,
@@ -50,7 +50,6 @@ pub const ENUM_VALUES_BODY: [Body; 42] = [
   Body::ListAnswer,
   Body::SegmentRequest,
   Body::SegmentAnswer,
-  Body::HotKeysRequest,
   Body::HotKeysAnswer,
 ];
 
@@ -99,11 +98,10 @@ impl Body {
   pub const ListAnswer: Self = Self(37);
   pub const SegmentRequest: Self = Self(38);
   pub const SegmentAnswer: Self = Self(39);
-  pub const HotKeysRequest: Self = Self(40);
-  pub const HotKeysAnswer: Self = Self(41);
+  pub const HotKeysAnswer: Self = Self(40);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 41;
+  pub const ENUM_MAX: u8 = 40;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::HelloRequest,
@@ -145,7 +143,6 @@ impl Body {
     Self::ListAnswer,
     Self::SegmentRequest,
     Self::SegmentAnswer,
-    Self::HotKeysRequest,
     Self::HotKeysAnswer,
   ];
   /// Returns the variant's name or "" if unknown.
@@ -191,7 +188,6 @@ impl Body {
       Self::ListAnswer => Some("ListAnswer"),
       Self::SegmentRequest => Some("SegmentRequest"),
       Self::SegmentAnswer => Some("SegmentAnswer"),
-      Self::HotKeysRequest => Some("HotKeysRequest"),
       Self::HotKeysAnswer => Some("HotKeysAnswer"),
       _ => None,
     }
@@ -2370,6 +2366,7 @@ impl<'a> ::flatbuffers::Follow<'a> for FetchRequest<'a> {
 impl<'a> FetchRequest<'a> {
   pub const VT_PARTITION: ::flatbuffers::VOffsetT = 4;
   pub const VT_KEYS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_HOT_KEYS: ::flatbuffers::VOffsetT = 8;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2383,6 +2380,7 @@ impl<'a> FetchRequest<'a> {
     let mut builder = FetchRequestBuilder::new(_fbb);
     if let Some(x) = args.keys { builder.add_keys(x); }
     builder.add_partition(args.partition);
+    builder.add_hot_keys(args.hot_keys);
     builder.finish()
   }
 
@@ -2401,6 +2399,13 @@ impl<'a> FetchRequest<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<KeyList>>(FetchRequest::VT_KEYS, None).unwrap()}
   }
+  #[inline]
+  pub fn hot_keys(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(FetchRequest::VT_HOT_KEYS, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for FetchRequest<'_> {
@@ -2411,6 +2416,7 @@ impl ::flatbuffers::Verifiable for FetchRequest<'_> {
     v.visit_table(pos)?
      .visit_field::<u16>("partition", Self::VT_PARTITION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<KeyList>>("keys", Self::VT_KEYS, true)?
+     .visit_field::<bool>("hot_keys", Self::VT_HOT_KEYS, false)?
      .finish();
     Ok(())
   }
@@ -2418,6 +2424,7 @@ impl ::flatbuffers::Verifiable for FetchRequest<'_> {
 pub struct FetchRequestArgs<'a> {
     pub partition: u16,
     pub keys: Option<::flatbuffers::WIPOffset<KeyList<'a>>>,
+    pub hot_keys: bool,
 }
 impl<'a> Default for FetchRequestArgs<'a> {
   #[inline]
@@ -2425,6 +2432,7 @@ impl<'a> Default for FetchRequestArgs<'a> {
     FetchRequestArgs {
       partition: 0,
       keys: None, // required field
+      hot_keys: false,
     }
   }
 }
@@ -2441,6 +2449,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> FetchRequestBuilder<'a, 'b, A
   #[inline]
   pub fn add_keys(&mut self, keys: ::flatbuffers::WIPOffset<KeyList<'b >>) {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<KeyList>>(FetchRequest::VT_KEYS, keys);
+  }
+  #[inline]
+  pub fn add_hot_keys(&mut self, hot_keys: bool) {
+    self.fbb_.push_slot::<bool>(FetchRequest::VT_HOT_KEYS, hot_keys, false);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> FetchRequestBuilder<'a, 'b, A> {
@@ -2463,6 +2475,7 @@ impl ::core::fmt::Debug for FetchRequest<'_> {
     let mut ds = f.debug_struct("FetchRequest");
       ds.field("partition", &self.partition());
       ds.field("keys", &self.keys());
+      ds.field("hot_keys", &self.hot_keys());
       ds.finish()
   }
 }
@@ -6871,102 +6884,6 @@ impl ::core::fmt::Debug for SegmentAnswer<'_> {
       ds.finish()
   }
 }
-pub enum HotKeysRequestOffset {}
-#[derive(Copy, Clone, PartialEq)]
-
-pub struct HotKeysRequest<'a> {
-  pub _tab: ::flatbuffers::Table<'a>,
-}
-
-impl<'a> ::flatbuffers::Follow<'a> for HotKeysRequest<'a> {
-  type Inner = HotKeysRequest<'a>;
-  #[inline]
-  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
-  }
-}
-
-impl<'a> HotKeysRequest<'a> {
-  pub const VT_PARTITION: ::flatbuffers::VOffsetT = 4;
-
-  #[inline]
-  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-    HotKeysRequest { _tab: table }
-  }
-  #[allow(unused_mut)]
-  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
-    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-    args: &'args HotKeysRequestArgs
-  ) -> ::flatbuffers::WIPOffset<HotKeysRequest<'bldr>> {
-    let mut builder = HotKeysRequestBuilder::new(_fbb);
-    builder.add_partition(args.partition);
-    builder.finish()
-  }
-
-
-  #[inline]
-  pub fn partition(&self) -> u16 {
-    // Safety:
-    // Created from valid Table for this object
-    // which contains a valid value in this slot
-    unsafe { self._tab.get::<u16>(HotKeysRequest::VT_PARTITION, Some(0)).unwrap()}
-  }
-}
-
-impl ::flatbuffers::Verifiable for HotKeysRequest<'_> {
-  #[inline]
-  fn run_verifier(
-    v: &mut ::flatbuffers::Verifier, pos: usize
-  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-    v.visit_table(pos)?
-     .visit_field::<u16>("partition", Self::VT_PARTITION, false)?
-     .finish();
-    Ok(())
-  }
-}
-pub struct HotKeysRequestArgs {
-    pub partition: u16,
-}
-impl<'a> Default for HotKeysRequestArgs {
-  #[inline]
-  fn default() -> Self {
-    HotKeysRequestArgs {
-      partition: 0,
-    }
-  }
-}
-
-pub struct HotKeysRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-}
-impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HotKeysRequestBuilder<'a, 'b, A> {
-  #[inline]
-  pub fn add_partition(&mut self, partition: u16) {
-    self.fbb_.push_slot::<u16>(HotKeysRequest::VT_PARTITION, partition, 0);
-  }
-  #[inline]
-  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HotKeysRequestBuilder<'a, 'b, A> {
-    let start = _fbb.start_table();
-    HotKeysRequestBuilder {
-      fbb_: _fbb,
-      start_: start,
-    }
-  }
-  #[inline]
-  pub fn finish(self) -> ::flatbuffers::WIPOffset<HotKeysRequest<'a>> {
-    let o = self.fbb_.end_table(self.start_);
-    ::flatbuffers::WIPOffset::new(o.value())
-  }
-}
-
-impl ::core::fmt::Debug for HotKeysRequest<'_> {
-  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-    let mut ds = f.debug_struct("HotKeysRequest");
-      ds.field("partition", &self.partition());
-      ds.finish()
-  }
-}
 pub enum HotKeysAnswerOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -7745,21 +7662,6 @@ impl<'a> Head<'a> {
 
   #[inline]
   #[allow(non_snake_case)]
-  pub fn body_as_hot_keys_request(&self) -> Option<HotKeysRequest<'a>> {
-    if self.body_type() == Body::HotKeysRequest {
-      self.body().map(|t| {
-       // Safety:
-       // Created from a valid Table for this object
-       // Which contains a valid union in this slot
-       unsafe { HotKeysRequest::init_from_table(t) }
-     })
-    } else {
-      None
-    }
-  }
-
-  #[inline]
-  #[allow(non_snake_case)]
   pub fn body_as_hot_keys_answer(&self) -> Option<HotKeysAnswer<'a>> {
     if self.body_type() == Body::HotKeysAnswer {
       self.body().map(|t| {
@@ -7827,7 +7729,6 @@ impl ::flatbuffers::Verifiable for Head<'_> {
           Body::ListAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ListAnswer>>("Body::ListAnswer", pos),
           Body::SegmentRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SegmentRequest>>("Body::SegmentRequest", pos),
           Body::SegmentAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SegmentAnswer>>("Body::SegmentAnswer", pos),
-          Body::HotKeysRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<HotKeysRequest>>("Body::HotKeysRequest", pos),
           Body::HotKeysAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<HotKeysAnswer>>("Body::HotKeysAnswer", pos),
           _ => Ok(()),
         }
@@ -8186,13 +8087,6 @@ impl ::core::fmt::Debug for Head<'_> {
         },
         Body::SegmentAnswer => {
           if let Some(x) = self.body_as_segment_answer() {
-            ds.field("body", &x)
-          } else {
-            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
-          }
-        },
-        Body::HotKeysRequest => {
-          if let Some(x) = self.body_as_hot_keys_request() {
             ds.field("body", &x)
           } else {
             ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")

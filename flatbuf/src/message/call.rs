@@ -229,7 +229,7 @@ fn write_request(builder: &mut FlatBufferBuilder<'_>, request: &Request) -> Body
             (Body::SegmentRequest, segment::write_request(builder, *partition))
         }
         Request::HotKeys { partition } => {
-            (Body::HotKeysRequest, hot::write_request(builder, *partition))
+            (Body::FetchRequest, hot::write_request(builder, *partition))
         }
     }
 }
@@ -285,8 +285,6 @@ fn read_request(
         scrub::read_audit_request(table)
     } else if let Some(table) = head.body_as_list_request() {
         listing::read_request(whole, table)
-    } else if let Some(table) = head.body_as_hot_keys_request() {
-        Ok(hot::read_request(table))
     } else {
         Err(WireError::Body { found: head.body_type().0 })
     }

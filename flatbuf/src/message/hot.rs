@@ -1,27 +1,24 @@
 //! HotKeys: the keys that a replica reads most, and the file in which a node keeps them for its next start.
+//!
+//! The request travels as a Fetch of no keys, because the first release closes a connection at an unknown request.
 
 use bytes::Bytes;
 use flatbuffers::{UnionWIPOffset, WIPOffset};
 use tako_types::{PartitionId, StoredKey, limits::HOT_KEYS_MAX};
 
-use super::{
-    Request,
-    list::{Builder, read_keys, write_keys},
-};
+use super::list::{Builder, read_keys, write_keys};
 use crate::{
     error::WireError,
-    generated::rpc::{HotKeysAnswer, HotKeysAnswerArgs, HotKeysRequest, HotKeysRequestArgs},
+    generated::rpc::{FetchRequest, FetchRequestArgs, HotKeysAnswer, HotKeysAnswerArgs},
 };
 
 pub(super) fn write_request(
     builder: &mut Builder<'_>,
     partition: PartitionId,
 ) -> WIPOffset<UnionWIPOffset> {
-    HotKeysRequest::create(builder, &HotKeysRequestArgs { partition: partition.0 }).as_union_value()
-}
-
-pub(super) fn read_request(table: HotKeysRequest<'_>) -> Request {
-    Request::HotKeys { partition: PartitionId(table.partition()) }
+    let keys = Some(write_keys(builder, [].iter()));
+    let args = FetchRequestArgs { partition: partition.0, keys, hot_keys: true };
+    FetchRequest::create(builder, &args).as_union_value()
 }
 
 pub(super) fn write_answer<'a>(

@@ -115,16 +115,23 @@ pub(super) fn write_fetch_request(
     keys: &[StoredKey],
 ) -> WIPOffset<UnionWIPOffset> {
     let keys = Some(write_keys(builder, keys.iter()));
-    FetchRequest::create(builder, &FetchRequestArgs { partition: partition.0, keys })
-        .as_union_value()
+    FetchRequest::create(
+        builder,
+        &FetchRequestArgs { partition: partition.0, keys, hot_keys: false },
+    )
+    .as_union_value()
 }
 
 pub(super) fn read_fetch_request(
     whole: &Bytes,
     table: FetchRequest<'_>,
 ) -> Result<Request, WireError> {
+    let partition = PartitionId(table.partition());
+    if table.hot_keys() {
+        return Ok(Request::HotKeys { partition });
+    }
     let keys = read_keys(whole, table.keys(), TAIL_ENTRIES_MAX)?;
-    Ok(Request::Fetch { partition: PartitionId(table.partition()), keys })
+    Ok(Request::Fetch { partition, keys })
 }
 
 pub(super) fn write_fetch_answer(

@@ -457,6 +457,18 @@ fn every_request_reads_back_and_its_bytes_are_fixed() {
     }
 }
 
+/// The first release closes a connection at an unknown request, and with it the calls of clients. SQL is used only
+/// after an upgrade; nodes send all other requests by themselves.
+#[test]
+fn the_first_release_knows_every_request_except_those_on_segments() {
+    use crate::generated::rpc::{Body, root_as_head};
+    for (name, request) in requests() {
+        let frame = encode_request(&CallHead::default(), &request).expect("a small request");
+        let body = root_as_head(&frame.head).expect("a head").body_type();
+        assert!(body <= Body::ListAnswer || body == Body::SegmentRequest, "{name}: {body:?}");
+    }
+}
+
 #[test]
 fn every_answer_reads_back_and_its_bytes_are_fixed() {
     for (name, answer) in answers() {

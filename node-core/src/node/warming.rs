@@ -79,7 +79,7 @@ impl Node {
         let may_answer = |node| client.membership.with(node, PeerStatus::is_live).unwrap_or(true);
         let holders = current.placement(partition).holders.iter();
         for node in holders.filter(|node| **node != client.me && may_answer(node)) {
-            // Nodes of the first release refuse this request.
+            // Nodes of the first release give another answer.
             let answer = client.call(node, CALL_DEADLINE, Request::HotKeys { partition }).await;
             if let Ok(Response::HotKeys { keys }) = answer {
                 self.replica.engine().add_hot_keys(&keys);
