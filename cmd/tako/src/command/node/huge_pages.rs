@@ -22,7 +22,7 @@ pub(super) async fn follow_use(memory: u64) {
 }
 
 fn are_worth_it(resident: u64, highest: u64, memory: u64) -> bool {
-    (RESIDENT_BYTES_MIN.max(highest / 2)..memory / 2).contains(&resident)
+    (RESIDENT_BYTES_MIN.max(highest / 5 * 4)..memory / 2).contains(&resident)
 }
 
 #[cfg(test)]
@@ -32,9 +32,9 @@ mod tests {
         let mib = |resident: u64, highest: u64| {
             super::are_worth_it(resident << 20, highest << 20, 8 << 30)
         };
-        assert!(mib(300, 300) && mib(2_000, 3_000));
+        assert!(mib(300, 300) && mib(2_500, 3_000));
         assert!(!mib(200, 200), "small");
         assert!(!mib(4_100, 4_100), "memory is short");
-        assert!(!mib(400, 1_200), "most was freed");
+        assert!(!mib(900, 1_200), "much was freed");
     }
 }
