@@ -9,7 +9,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use slatedb::{BlockStats, SstReader, manifest::SsTableView};
+use slatedb::{BlockStats, SstIndex, SstReader, manifest::SsTableView};
 use tako_boxed::boxed;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
@@ -87,13 +87,17 @@ impl PartitionReader {
     }
 }
 
+/// Number of blocks that may hold records. They come before all others.
+pub(crate) fn record_blocks(index: &SstIndex) -> usize {
+    index.partition_point(|first| first < [RECORDS + 1].as_slice())
+}
+
 async fn count(table: &slatedb::SstFile) -> Result<TableCount, SnapshotError> {
     let (index, Some(stats)) = (table.index().await?, table.stats().await?) else {
         return Ok(TableCount::default());
     };
     let rows = stats.num_rows();
-    // Records come before all other rows, so their blocks come first.
-    let blocks = index.partition_point(|first| first < [RECORDS + 1].as_slice());
+    let blocks = record_blocks(&index);
     // The last of these blocks may also hold other rows, so its records are counted one by one.
     let Some(last) = blocks.checked_sub(1) else { return Ok(TableCount { records: 0, rows }) };
     let kept = |block: &BlockStats| u64::from(block.num_puts) + u64::from(block.num_merges);

@@ -5,10 +5,10 @@
 
 use std::ops::Range;
 
-use slatedb::{DbCacheManagerOps, FilterQuery, RowEntry, SstIndex};
+use slatedb::{DbCacheManagerOps, FilterQuery, RowEntry};
 
 use super::{Guide, Table, Tables, within};
-use crate::{SnapshotError, rows::RECORDS, snapshots::Shared};
+use crate::{SnapshotError, census::record_blocks, rows::RECORDS, snapshots::Shared};
 
 /// Number of blocks in a sample.
 const SAMPLED_BLOCKS: u64 = 32;
@@ -64,9 +64,4 @@ impl Tables {
         }
         lost as f64 / all.max(1) as f64
     }
-}
-
-/// Number of blocks that may hold records. They come before all others.
-fn record_blocks(index: &SstIndex) -> usize {
-    index.partition_point(|first| first < [RECORDS + 1].as_slice())
 }
