@@ -174,13 +174,25 @@ impl ReplicaClient {
         deadline: Duration,
         request: &Request,
     ) -> Result<Response, RpcError> {
-        let Some(local) = self.local.get().filter(|_| *node == self.me) else {
-            return self.remote(document, node, deadline, request).await;
-        };
+        match self.local.get().filter(|_| *node == self.me) {
+            Some(local) => self.here(local, document.epoch.number, deadline, request).await,
+            None => self.remote(document, node, deadline, request).await,
+        }
+    }
+
+    /// Boxed, so that calls to other nodes reserve no room for the replica's work.
+    #[boxed]
+    async fn here(
+        &self,
+        local: &Replica,
+        epoch: u64,
+        deadline: Duration,
+        request: &Request,
+    ) -> Result<Response, RpcError> {
         // Calls to this process pass the same epoch check as all others. Otherwise the node could
         // take a write of an older epoch after it noted its last LSN for the new one. No barrier
         // would cover that write.
-        let epoch = document.epoch.number;
+        //
         // The most frequent requests go directly to the replica. Only other requests, and traced
         // ones, need the general path.
         let is_bare = tako_telemetry::current().is_none();

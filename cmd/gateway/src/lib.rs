@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tako_flatbuf::Certificates;
-use tako_node_core::replication::{QuorumClient, RequestError, Write, Written};
+use tako_node_core::replication::{OpenWrite, QuorumClient, RequestError, Write, Written};
 use tako_segments::Segments;
 use tako_types::ErrorKind;
 use tokio::sync::Semaphore;
@@ -119,20 +119,25 @@ impl Gateway {
         &self.segments
     }
 
+    /// The time that a client's request may take.
+    fn deadline(&self) -> std::time::Duration {
+        self.serving.replica_client().config.current().config.cluster.request_deadline
+    }
+
     /// Makes a client's plain write within `request_deadline`. Keeps it for later if it failed.
-    async fn put(&self, write: &Write) -> Result<Written, RequestError> {
-        let deadline =
-            self.serving.replica_client().config.current().config.cluster.request_deadline;
-        let Some(failed_writes) = &self.options.failed_writes else {
-            return self.serving.put_patiently(write, deadline).await;
-        };
-        let asked_at_micros = self.serving.clock().now_micros();
-        let written = self.serving.put_patiently(write, deadline).await;
-        if let Err(error) = &written
+    fn put(&self, write: &Write) -> impl Future<Output = Result<Written, RequestError>> {
+        self.finish_write(write, self.serving.open_write())
+    }
+
+    /// [`Self::put`] for a write that has begun.
+    async fn finish_write(&self, write: &Write, open: OpenWrite) -> Result<Written, RequestError> {
+        let written = self.serving.finish_write(write, open, self.deadline()).await;
+        if let Some(failed_writes) = &self.options.failed_writes
+            && let Err(error) = &written
             && error.kind() != ErrorKind::Invalid
         {
             let (failed_writes, write) = (failed_writes.clone(), write.clone());
-            let keep = move || failed_writes.keep(&write, asked_at_micros);
+            let keep = move || failed_writes.keep(&write, open.begun_micros);
             // The task ends early only if the process does.
             let _ = tokio::task::spawn_blocking(keep).await;
         }

@@ -51,7 +51,8 @@ pub(crate) async fn serve_routes(
             // A client that closes its side is gone, so its request is cancelled.
             .half_close(false);
         let stream = PipelineStream::new(ClientStream::new(stream, body_stall));
-        let shutdown = shutdown.clone();
+        // A token of its own, because each wait locks the token.
+        let shutdown = shutdown.child_token();
         let io = TokioIo::new(stream.clone());
         let serve = async move {
             let connection = builder.serve_connection(io, service);

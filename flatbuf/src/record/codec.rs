@@ -391,6 +391,12 @@ impl Record {
         self.bytes.slice(place(&self.value))
     }
 
+    /// The bytes of the value.
+    #[must_use]
+    pub fn value_bytes(&self) -> &[u8] {
+        &self.bytes[place(&self.value)]
+    }
+
     /// The content type that the client gave.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
@@ -440,8 +446,7 @@ impl Record {
     }
 
     fn checksum_of_fields(&self) -> u32 {
-        let value = &self.bytes[place(&self.value)];
-        checksum(&self.head, self.marks, self.key_bytes(), self.content_type(), value)
+        checksum(&self.head, self.marks, self.key_bytes(), self.content_type(), self.value_bytes())
     }
 }
 

@@ -118,7 +118,8 @@ impl<S: Service + ?Sized> ServedConnection<S> {
     }
 
     async fn read_calls(&mut self, caller: Arc<Caller>, shutdown: CancellationToken) -> ReaderEnd {
-        let mut stopped = std::pin::pin!(shutdown.cancelled_owned());
+        // A token of its own, because each wait locks the token.
+        let mut stopped = std::pin::pin!(shutdown.child_token().cancelled_owned());
         loop {
             while self.calls.try_join_next().is_some() {}
             let received = tokio::select! {

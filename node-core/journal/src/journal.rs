@@ -166,15 +166,41 @@ impl Journal {
     pub async fn append(&self, entry: Entry) -> Result<Lsn, JournalError> {
         let (reply, answer) = oneshot::channel();
         if let Some(wake) = self.push(Pending { entry, reply: Some(reply) })? {
-            // Other tasks that are ready to append now join the same group. Waking the committer
-            // costs more than writing a small group.
+            // Other tasks that are ready to append now join the same group.
             yield_now().await;
-            match &self.direct {
-                Some(direct) if direct.commit(&self.inbox) => std::mem::forget(wake),
-                _ => drop(wake),
-            }
+            self.commit(wake);
         }
         answer.await.unwrap_or_else(|_| Err(self.stopped()))
+    }
+
+    /// [`Self::append`] for entries that the caller has collected. Each has its own result.
+    pub async fn append_all(&self, entries: Vec<Entry>) -> Vec<Result<Lsn, JournalError>> {
+        let mut wake = None;
+        let mut queue = |entry| {
+            let (reply, answer) = oneshot::channel();
+            wake = self.push(Pending { entry, reply: Some(reply) })?.or(wake.take());
+            Ok(answer)
+        };
+        let answers: Vec<_> = entries.into_iter().map(&mut queue).collect();
+        if let Some(wake) = wake {
+            self.commit(wake);
+        }
+        let mut results = Vec::with_capacity(answers.len());
+        for answer in answers {
+            results.push(match answer {
+                Ok(answer) => answer.await.unwrap_or_else(|_| Err(self.stopped())),
+                Err(refused) => Err(refused),
+            });
+        }
+        results
+    }
+
+    /// Has the queued entries written. Waking the committer costs more than writing a small group.
+    fn commit(&self, wake: Wake<'_>) {
+        match &self.direct {
+            Some(direct) if direct.commit(&self.inbox) => std::mem::forget(wake),
+            _ => drop(wake),
+        }
     }
 
     /// Queues an entry without waiting. Only the sink and `is_failed` show if it was written.

@@ -87,9 +87,18 @@ impl HeldRecord {
         } else {
             Body::Shared { key_at, key_bytes, record: Box::new(bytes.clone()) }
         };
-        let short =
-            |number: u64| u32::try_from(number).expect("a place in a journal is below 2^32");
-        Self { lsn, place: (short(location.file), short(location.offset)), body }
+        Self { lsn, place: place_of(location), body }
+    }
+
+    /// Holds another record of the same key. One of the same length takes the old one's memory.
+    fn replace(&mut self, lsn: Lsn, new: &Record, location: Location) {
+        match &mut self.body {
+            Body::Copied { key_at, record, .. } if record.len() == new.bytes().len() => {
+                record.copy_from_slice(new.bytes());
+                (*key_at, self.lsn, self.place) = (new.key_range().start, lsn, place_of(location));
+            }
+            _ => *self = Self::new(lsn, new, location),
+        }
     }
 
     /// Version and checksum of its record.
@@ -273,13 +282,14 @@ impl Index {
         }
         self.bytes += record.bytes().len() as u64;
         self.bytes -= u64::from(old.bytes());
-        let old = std::mem::replace(old, HeldRecord::new(lsn, record, location));
+        let displaced = Displaced { location: old.location(), memory_bytes: old.memory_bytes() };
+        old.replace(lsn, record, location);
         self.by_lsn.push_back(LsnSlot { lsn, slot });
         if PRUNE_AT_MIN.max(2 * self.held.len()) < self.by_lsn.len() {
             let held = &self.held;
             self.by_lsn.retain(|entry| at(held, *entry).is_some());
         }
-        Some(Displaced { location: old.location(), memory_bytes: old.memory_bytes() })
+        Some(displaced)
     }
 
     /// Adds an entry for a key that has none.
@@ -386,6 +396,11 @@ impl Index {
         }
         bytes
     }
+}
+
+fn place_of(location: Location) -> (u32, u32) {
+    let short = |number: u64| u32::try_from(number).expect("a place in a journal is below 2^32");
+    (short(location.file), short(location.offset))
 }
 
 /// The record that an entry added, unless a later one has replaced it.

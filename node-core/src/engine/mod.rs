@@ -48,6 +48,7 @@ use tako_types::{
     ErrorKind, HybridClock, Incarnation, Lsn, NodeId, PartitionId, StepNumber, Version,
 };
 pub use vote::Vote;
+pub(crate) use write::Taken;
 pub use write::{Accepted, Intent};
 
 use self::{memtable::Memtable, partition::Partition, throttle::WriteThrottle};

@@ -60,15 +60,21 @@ impl Engine {
 
     /// Delays a client's write according to the load, before the write is checked.
     pub(super) async fn keep_pace(&self) {
-        if self.throttle.writes.fetch_add(1, Ordering::Relaxed).is_multiple_of(COUNT_EVERY) {
-            self.count_uncovered();
-        }
-        if self.uncovered_part() <= CALM_PART {
+        if self.is_calm_after(1) {
             return;
         }
         // Steps may have covered many records since the last count.
         self.count_uncovered();
         sleep(self.throttle.wait(self.uncovered_part())).await;
+    }
+
+    /// Counts so many writes; true if they need not wait.
+    pub(super) fn is_calm_after(&self, writes: u64) -> bool {
+        let before = self.throttle.writes.fetch_add(writes, Ordering::Relaxed);
+        if before.next_multiple_of(COUNT_EVERY) < before + writes {
+            self.count_uncovered();
+        }
+        self.uncovered_part() <= CALM_PART
     }
 
     fn count_uncovered(&self) {

@@ -47,6 +47,17 @@ pub enum Accepted {
     Promised(Version),
 }
 
+/// The result of one write of [`Engine::put_all`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Taken {
+    /// The write was left out, because it would wait, lose, or not count as a vote.
+    No,
+    /// The record is durable, and this counts as a vote.
+    Yes,
+    /// The journal may have the record, but this does not count as a vote.
+    Perhaps,
+}
+
 /// The reason for which a record is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
@@ -162,15 +173,40 @@ impl Engine {
         Ok(self.accepted(p, voted && voting))
     }
 
+    /// [`Self::put`] for clients' writes that arrived together, with one append.
+    pub(crate) async fn put_all(&self, records: Vec<(PartitionId, Record)>) -> Vec<Taken> {
+        let is_calm = self.is_calm_after(records.len() as u64);
+        let mut entries = Vec::with_capacity(records.len());
+        let begin = |(p, record): (PartitionId, Record)| {
+            let (partition, key) = (self.partition(p), record.key());
+            let mut inner = partition.lock();
+            let is_free = is_calm
+                && self.expects(&inner, &key, record.version()).is_none()
+                && matches!(self.look(&inner, &key, &record, Intent::Write, false), Ok(true));
+            is_free.then(|| {
+                entries.push(entry_of(p, record));
+                (p, InFlight::begin(partition, &mut inner, &key))
+            })
+        };
+        let begun: Vec<_> = records.into_iter().map(begin).collect();
+        let mut appended = self.journal.append_all(entries).await.into_iter();
+        let end = |begun: Option<(PartitionId, InFlight<'_>)>| {
+            let Some((p, _in_flight)) = begun else { return Taken::No };
+            match appended.next().and_then(Result::ok).map(|_| self.accepted(p, true)) {
+                Some(Accepted::Yes { voting: true }) => Taken::Yes,
+                _ => Taken::Perhaps,
+            }
+        };
+        begun.into_iter().map(end).collect()
+    }
+
     /// Appends a record to the journal. It is durable and in the index afterwards.
     pub(super) async fn append_record(
         &self,
         p: PartitionId,
         record: Record,
     ) -> Result<(), EngineError> {
-        let (kind, payload) = (EntryKind::Record, record.bytes().clone());
-        let decoded: Option<Decoded> = Some(Arc::new(record));
-        let append = pin!(self.journal.append(Entry { partition: p, kind, payload, decoded }));
+        let append = pin!(self.journal.append(entry_of(p, record)));
         within(child(Internal, "journal commit"), append).await?;
         Ok(())
     }
@@ -196,7 +232,10 @@ impl Engine {
         asked: bool,
     ) -> Result<bool, WriteObstacle> {
         let version = record.version();
-        if let Some(held) = inner.index.get(key) {
+        // Most writes are above every entry. They save the lookup, which misses the processor's caches.
+        if version <= inner.index.newest()
+            && let Some(held) = inner.index.get(key)
+        {
             let (newest, crc) = held.stamp();
             // The entry may have come before the view was open. The writer must learn if the snapshot hides it.
             let may_be_hidden = inner.view.as_ref().is_some_and(|view| newest < view.meta.highest);
@@ -284,4 +323,10 @@ impl Engine {
         self.metrics.superseded.fetch_add(1, Ordering::Relaxed);
         Accepted::Superseded(version)
     }
+}
+
+fn entry_of(partition: PartitionId, record: Record) -> Entry {
+    let payload = record.bytes().clone();
+    let decoded: Option<Decoded> = Some(Arc::new(record));
+    Entry { partition, kind: EntryKind::Record, payload, decoded }
 }

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 use super::{Replica, rpc_error};
 use crate::{
-    engine::{Accepted, Intent, Prepared},
+    engine::{Accepted, Intent, Prepared, Taken},
     membership::Membership,
 };
 
@@ -126,6 +126,21 @@ impl Replica {
             accepted => accepted,
         };
         Ok(self.outcome(p, accepted, known))
+    }
+
+    /// [`Engine::put_all`](crate::engine::Engine::put_all) for records of this process. The configuration of
+    /// `epoch` must place all of them here. `None` if none was offered.
+    pub(crate) async fn put_all_at(
+        &self,
+        epoch: u64,
+        records: Vec<(PartitionId, Record)>,
+        until_micros: u64,
+    ) -> Option<Vec<Taken>> {
+        let _admitted = self.admit(records.first()?.0, Some(epoch)).ok()?;
+        if self.is_draining() || until_micros < self.engine.clock().now_micros() {
+            return None;
+        }
+        Some(self.engine.put_all(records).await)
     }
 
     /// Checks every record and ballot before the engine gets it.

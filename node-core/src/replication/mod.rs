@@ -60,7 +60,7 @@ use tako_types::{
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 pub(crate) use write::put_until;
-pub use write::{OVERTAKEN, Write, Written};
+pub use write::{OVERTAKEN, OpenWrite, Write, Written};
 
 use crate::{identity::IdentityKeeper, replica_client::ReplicaClient};
 

@@ -16,7 +16,7 @@ use std::{collections::VecDeque, pin::pin, sync::atomic::Ordering, time::Duratio
 
 pub(super) use answer::AskedForSteps;
 use answer::{Newest, ReadAnswer};
-use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{StreamExt, stream::FuturesUnordered};
 use replica_vote::{ReplicaVote, Shown, ask, ask_merged, differ_from, index_agrees, newest_of};
 use tako_boxed::boxed;
 use tako_flatbuf::{Record, RpcError};
@@ -65,9 +65,6 @@ struct How {
     /// True if it asks all replicas, and not only as many as it needs.
     asks_all: bool,
 }
-
-type ReplicaVotes =
-    FuturesUnordered<BoxFuture<'static, (NodeId, Result<ReplicaVote, Halt<RpcError>>)>>;
 
 impl QuorumClient {
     /// The newest record of a key that R replicas know of. It may be a tombstone or expired.
@@ -242,15 +239,30 @@ impl QuorumClient {
             let newest = Newest { record: vote.record, covered_at, differ: false };
             return self.answer(context, newest, how.level).await;
         }
-        let votes = self.collect(context, key, r, how.asks_all).await?;
+        let mut votes = match context.readers() {
+            [only] => vec![self.only_vote(context, key, only).await?],
+            _ => self.collect(context, key, r, how.asks_all).await?,
+        };
         if let [ReplicaVote { step, shown: Shown::Whole { record, covered }, .. }] =
-            votes.as_slice()
+            votes.as_mut_slice()
         {
             let covered_at = covered.then_some(*step);
-            let newest = Newest { record: record.clone(), covered_at, differ: false };
+            let newest = Newest { record: record.take(), covered_at, differ: false };
             return self.answer(context, newest, how.level).await;
         }
         self.reconcile(context, key, (r, how.level), votes).await
+    }
+
+    /// The full vote of a key's only replica. There is none to choose, or to ask in its place.
+    async fn only_vote(
+        &self,
+        context: &RequestContext,
+        key: &StoredKey,
+        node: &NodeId,
+    ) -> Result<ReplicaVote, Halt<RequestError>> {
+        let time = Self::read_deadline(context.until, true);
+        let vote = ask(&self.replica_client, context, node.clone(), key.clone(), true, time).await;
+        vote.map_err(|halt| too_few(halt, 0, 1))
     }
 
     /// Collects R votes, at least one of them full. With `all`, also those that come within a moment more.
@@ -263,13 +275,13 @@ impl QuorumClient {
         all: bool,
     ) -> Result<Vec<ReplicaVote>, Halt<RequestError>> {
         let mut candidates = self.candidates(key, context.readers());
-        let mut asked = ReplicaVotes::new();
+        let mut asked = FuturesUnordered::new();
         let mut votes: Vec<ReplicaVote> = Vec::with_capacity(r);
         let mut whole_asked = 0usize;
         let mut last_error: Option<RpcError> = None;
-        let ask = |node, whole| {
+        let ask = |node: NodeId, whole| async move {
             let time = Self::read_deadline(context.until, whole);
-            ask(self.replica_client.clone(), context.clone(), node, key.clone(), whole, time)
+            (node.clone(), ask(&self.replica_client, context, node, key.clone(), whole, time).await)
         };
         let hedge = sleep(HEDGE_AFTER);
         tokio::pin!(hedge);
@@ -397,8 +409,7 @@ impl QuorumClient {
             let node = vote.node.clone();
             let time = Self::read_deadline(context.until, false);
             let answer = if ahead {
-                let (replica_client, context) = (self.replica_client.clone(), context.clone());
-                ask(replica_client, context, node, key.clone(), true, time).await.1
+                ask(&self.replica_client, context, node, key.clone(), true, time).await
             } else {
                 ask_merged(&self.replica_client, context, node, key.clone(), time).await
             };
@@ -407,14 +418,7 @@ impl QuorumClient {
                 Err(Halt::LayoutChanged) => return Err(Halt::LayoutChanged),
                 Err(Halt::Failed(error)) => {
                     let stand_in = self.stand_in(context, key, &mut spares, error).await;
-                    stand_in.map_err(|halt| match halt {
-                        Halt::LayoutChanged => Halt::LayoutChanged,
-                        Halt::Failed(error) => Halt::Failed(RequestError::TooFewVotes {
-                            got: votes.len() - 1,
-                            need: r,
-                            reason: reason(&error),
-                        }),
-                    })?
+                    stand_in.map_err(|halt| too_few(halt, votes.len() - 1, r))?
                 }
             };
         }
@@ -432,12 +436,21 @@ impl QuorumClient {
     ) -> Result<ReplicaVote, Halt<RpcError>> {
         while let Some(spare) = spares.pop_front() {
             let time = Self::read_deadline(context.until, false);
-            let (replica_client, context) = (self.replica_client.clone(), context.clone());
-            match ask(replica_client, context, spare, key.clone(), true, time).await.1 {
+            match ask(&self.replica_client, context, spare, key.clone(), true, time).await {
                 Err(Halt::Failed(failed)) => error = failed,
                 settled => return settled,
             }
         }
         Err(error.into())
+    }
+}
+
+/// The end of a read that lacks a vote.
+fn too_few(halt: Halt<RpcError>, got: usize, need: usize) -> Halt<RequestError> {
+    match halt {
+        Halt::LayoutChanged => Halt::LayoutChanged,
+        Halt::Failed(error) => {
+            RequestError::TooFewVotes { got, need, reason: reason(&error) }.into()
+        }
     }
 }

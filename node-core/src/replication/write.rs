@@ -42,6 +42,7 @@ use tako_types::{Kind, StoredKey, Version};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::changed::Sent;
+pub use self::group::OpenWrite;
 pub(super) use self::place::WriteOutcome;
 pub(crate) use self::place::put_until;
 use self::place::{AckCount, MaybeStored, TooFew};
@@ -52,6 +53,7 @@ use super::{
 };
 
 mod changed;
+mod group;
 mod place;
 
 /// Pause before a write-back is repeated that replicas refused because of a promise above its record.
@@ -142,7 +144,7 @@ impl QuorumClient {
     /// # Errors
     /// [`RequestError`]. After `TooFewAcks` and `Deadline` the write may have happened.
     pub async fn put(&self, write: &Write, deadline: Duration) -> Result<Written, RequestError> {
-        self.put_with(write, deadline, RetryPolicy::None).await
+        self.put_with(write, self.open_write(), deadline, RetryPolicy::None).await
     }
 
     /// [`Self::put`], but if too few replicas take the write, it is sent again until the deadline.
@@ -155,38 +157,52 @@ impl QuorumClient {
         write: &Write,
         deadline: Duration,
     ) -> Result<Written, RequestError> {
-        self.put_with(write, deadline, RetryPolicy::Pause(AGAIN_PAUSE_MIN)).await
+        self.finish_write(write, self.open_write(), deadline).await
+    }
+
+    /// [`Self::put_patiently`] for a write that has begun. The deadline counts from its beginning.
+    ///
+    /// # Errors
+    /// Those of [`Self::put`].
+    pub fn finish_write(
+        &self,
+        write: &Write,
+        open: OpenWrite,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Written, RequestError>> {
+        self.put_with(write, open, deadline, RetryPolicy::Pause(AGAIN_PAUSE_MIN))
     }
 
     async fn put_with(
         &self,
         write: &Write,
+        open: OpenWrite,
         deadline: Duration,
         retry: RetryPolicy,
     ) -> Result<Written, RequestError> {
-        let begun = Instant::now();
-        let until = begun + deadline;
-        let put = pin!(self.put_before(write, until, retry));
+        let until = open.begun + deadline;
+        let put = pin!(self.put_before(write, open, until, retry));
         let put = timeout_at(until, within(child(Internal, "write"), put)).await;
         let put = put.unwrap_or(Err(RequestError::Deadline(deadline)));
-        self.metrics.write_latency.record(begun.elapsed(), put.is_ok());
+        self.metrics.write_latency.record(open.begun.elapsed(), put.is_ok());
         put
     }
 
     async fn put_before(
         &self,
         write: &Write,
+        OpenWrite { begun_micros, sent, .. }: OpenWrite,
         until: Instant,
         mut retry: RetryPolicy,
     ) -> Result<Written, RequestError> {
         self.metrics.writes.fetch_add(1, Ordering::Relaxed);
-        let begun_micros = self.clock.now_micros();
         let mut context =
             RequestContext::begin(&self.replica_client, &write.key, begun_micros, until);
         check_levels(context.placement().read.quorum, None, write.w)?;
         let stamp = write.timestamp_micros.map_or(VersionSource::Own, |_| VersionSource::Client);
-        let mut version = match write.timestamp_micros {
-            Some(micros) => {
+        let mut version = match (sent, write.timestamp_micros) {
+            (Some(version), _) => version,
+            (None, Some(micros)) => {
                 let unstamped = write.head(Version::ZERO);
                 let content_type = write.content_type.as_deref();
                 let origin = Record::client_origin(&unstamped, content_type, &write.value);
@@ -194,7 +210,7 @@ impl QuorumClient {
                 self.clock.check(version)?;
                 version
             }
-            None => {
+            (None, None) => {
                 self.check_clock()?;
                 self.issue().await?
             }
@@ -204,7 +220,7 @@ impl QuorumClient {
             if stamp == VersionSource::Own { OnNewer::Refuses } else { OnNewer::Settles };
         let mut promised = 0;
         // Set if replicas may hold the write under its present version, from before it was sent again.
-        let mut seen: Option<AckCount> = None;
+        let mut seen = sent.map(|_| AckCount { got: 0, need: 1 });
         let mut lowered = self.lowered(&context);
         loop {
             let content_type = write.content_type.as_deref();

@@ -175,7 +175,7 @@ impl Rows {
     /// The next piece of the body.
     async fn piece(&mut self) -> Result<Bytes, RequestError> {
         let serving = &self.gateway.serving;
-        let deadline = serving.replica_client().config.current().config.cluster.request_deadline;
+        let deadline = self.gateway.deadline();
         let is_last = self.left <= AT_ONCE;
         // The last page asks for one value more than it sends, to learn if the listing goes on.
         let wanted = if is_last { self.left.saturating_add(1) } else { AT_ONCE };

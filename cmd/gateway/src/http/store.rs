@@ -36,8 +36,7 @@ use super::{
     key::store_key_of,
     problem::Problem,
     values::{
-        changed_answer, deadline, media_of, put_media, query_of, refuse_part, value_answer,
-        version_headers,
+        changed_answer, media_of, put_media, query_of, refuse_part, value_answer, version_headers,
     },
 };
 use crate::Gateway;
@@ -73,7 +72,7 @@ async fn get(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
     let query = query_of(head)?;
     let serving = &gateway.serving;
     let read = Read { key: key.clone(), r: query.r };
-    let record = serving.get_patiently(&read, deadline(gateway)).await?;
+    let record = serving.get_patiently(&read, gateway.deadline()).await?;
     let record = record.filter(|it| it.is_live_at(serving.clock().now_micros()));
     let Some(record) = record else {
         return Err(Problem::new(StatusCode::NOT_FOUND, "not found")
@@ -140,7 +139,7 @@ async fn change(
     let template = Record::encode(key, head, None, &order.encode());
     let any = Condition::NoneOf(Vec::new());
     let change = Change::new(any, template).edited(Edit::Store);
-    match gateway.serving.change_patiently(&change, deadline(gateway)).await {
+    match gateway.serving.change_patiently(&change, gateway.deadline()).await {
         Ok(ChangeOutcome::Done { version, .. }) => Ok(Ok(version)),
         Ok(ChangeOutcome::Cannot(Misfit::TooLong)) => {
             Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too many siblings").detail(format!(

@@ -108,7 +108,7 @@ async fn stat(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
 async fn read_live(gateway: &Gateway, key: StoredKey, head: &Parts) -> Result<Record, Problem> {
     let query = query_of(head)?;
     let serving = &gateway.serving;
-    let record = serving.get_patiently(&Read { key, r: query.r }, deadline(gateway)).await?;
+    let record = serving.get_patiently(&Read { key, r: query.r }, gateway.deadline()).await?;
     record.filter(|record| record.is_live_at(serving.clock().now_micros())).ok_or_else(|| {
         Problem::new(StatusCode::NOT_FOUND, "not found").detail("there is no value of this key")
     })
@@ -134,7 +134,7 @@ async fn put(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Pr
         let head = RecordHead { kind: Kind::Value, expires_at_micros, flags, ..UNSTAMPED };
         let template = Record::encode(&key, head, content_type.as_deref(), &received.bytes);
         let change = Change::new(condition, template);
-        let changed = gateway.serving.change_patiently(&change, deadline(gateway)).await;
+        let changed = gateway.serving.change_patiently(&change, gateway.deadline()).await;
         return changed_answer(StatusCode::OK, changed);
     }
     let write = Write {
@@ -158,7 +158,7 @@ async fn delete(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
     if let Some(condition) = condition_of(&head.headers, &query)? {
         let head = RecordHead { kind: Kind::Tombstone, ..UNSTAMPED };
         let change = Change::new(condition, Record::encode(&key, head, None, &[]));
-        let changed = gateway.serving.change_patiently(&change, deadline(gateway)).await;
+        let changed = gateway.serving.change_patiently(&change, gateway.deadline()).await;
         return changed_answer(StatusCode::NO_CONTENT, changed);
     }
     let write = Write {
@@ -183,10 +183,6 @@ fn written_answer(status: StatusCode, written: Written) -> Response {
     headers.insert(TIMESTAMP, header_value(&timestamp_text(written.version)));
     headers.insert(header::ETAG, header_value(&etag(written.version)));
     (status, headers).into_response()
-}
-
-pub(super) fn deadline(gateway: &Gateway) -> Duration {
-    gateway.serving.replica_client().config.current().config.cluster.request_deadline
 }
 
 fn etag(version: Version) -> String {

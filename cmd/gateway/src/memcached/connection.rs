@@ -17,6 +17,7 @@ use std::{
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
 use tako_flatbuf::BoxStream;
+use tako_telemetry::tracer;
 use tako_types::{KeyMap, StoredKey};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -32,14 +33,14 @@ use super::{
     access::{ConnectionAccess, MECHANISM},
     binary,
     counters::add,
-    execute::execute_at_once,
+    execute::{count_read, execute_at_once},
     flush::flush,
-    request::{Next, Outcome, Reply, Request},
+    request::{Next, Outcome, Reply, Request, stored},
     stats, text,
     traced::{self, execute_traced},
 };
 use crate::{
-    BODY_BYTES_PER_SECOND_MIN,
+    BODY_BYTES_PER_SECOND_MIN, Gateway,
     access::Scope,
     share::{BUSY, Share},
     stream::ClientStream,
@@ -64,6 +65,14 @@ thread_local! {
     /// An empty buffer for answers. The connections of a thread use it in turn, so it stays in the processor's
     /// cache, and idle connections need none.
     static SPARE_OUTPUT: Cell<BytesMut> = Cell::default();
+}
+
+/// Lends the thread's buffer to a connection that has none.
+fn with_room(output: &mut BytesMut) -> &mut BytesMut {
+    if output.capacity() == 0 {
+        *output = SPARE_OUTPUT.take();
+    }
+    output
 }
 
 /// Serves one connection until it ends.
@@ -117,8 +126,8 @@ struct Connection {
     output: BytesMut,
     /// Bytes of the input that are known to have no line end.
     looked: usize,
-    /// Shared by requests that follow each other without any wait.
-    moment: Option<Moment>,
+    /// The time of requests that follow each other without any wait, in microseconds since the Unix epoch.
+    moment: Option<u64>,
     /// Remaining bytes of a refused value, to be discarded.
     skip: usize,
     /// Memory share of the request that is being received.
@@ -131,13 +140,6 @@ struct Connection {
     /// The operations that the last input brought.
     arrived: Use,
     door: ConnectionAccess,
-}
-
-/// The time and the configuration by which a request is read.
-#[derive(Clone, Copy)]
-struct Moment {
-    now_micros: u64,
-    value_bytes_max: usize,
 }
 
 /// Decision to keep the connection or to end it.
@@ -194,6 +196,10 @@ impl Connection {
         loop {
             let wanted = loop {
                 self.skip_bytes();
+                if self.answer_plain_get().is_some() {
+                    self.send_if_long().await?;
+                    continue;
+                }
                 match self.next() {
                     Next::Part(wanted) => break wanted,
                     next => {
@@ -225,22 +231,36 @@ impl Connection {
         self.skip -= now;
     }
 
+    /// Answers the most frequent request from memory, without building a [`Request`]. `None` if the input begins
+    /// with another one, or the answer needs more work.
+    fn answer_plain_get(&mut self) -> Option<()> {
+        let (name, line_bytes) = text::plain_get(&self.input)?;
+        let Gateway { serving, options, .. } = &*self.port.gateway;
+        if !self.running.is_empty()
+            || self.door.is_guarded()
+            || !options.memcached_prefix.is_empty()
+            || tracer().is_some()
+        {
+            return None;
+        }
+        let record = serving.get_at_once(&stored(name)?)?;
+        let now_micros = *self.moment.get_or_insert_with(|| serving.clock().now_micros());
+        let live = count_read(&self.port, record, now_micros);
+        text::write_plain_get(name, live.as_ref(), with_room(&mut self.output));
+        self.input.advance(line_bytes);
+        self.looked = 0;
+        self.arrived.reads += 1;
+        Some(())
+    }
+
     fn next(&mut self) -> Next {
         if self.skip > 0 || self.input.is_empty() {
             return Next::Part(1);
         }
         let serving = &self.port.gateway.serving;
-        let Moment { now_micros, value_bytes_max } = *self.moment.get_or_insert_with(|| Moment {
-            now_micros: serving.clock().now_micros(),
-            value_bytes_max: serving
-                .replica_client()
-                .config
-                .current()
-                .config
-                .cluster
-                .value_bytes_max,
-        });
-        let limit = self.door.value_bytes_max(value_bytes_max);
+        let now_micros = *self.moment.get_or_insert_with(|| serving.clock().now_micros());
+        let usual = serving.replica_client().config.current().config.cluster.value_bytes_max;
+        let limit = self.door.value_bytes_max(usual);
         match self.input[0] {
             binary::REQUEST => binary::next(&mut self.input, now_micros, limit),
             _ => text::next(&mut self.input, &mut self.looked, now_micros, limit),
@@ -351,7 +371,7 @@ impl Connection {
         // more input has arrived.
         if self.running.is_empty() {
             if span.is_none()
-                && let Some(Moment { now_micros, .. }) = moment
+                && let Some(now_micros) = moment
                 && let Some(outcome) = execute_at_once(&self.port, &operations, now_micros)
             {
                 (self.share, self.moment) = (None, moment);
@@ -417,10 +437,11 @@ impl Connection {
     }
 
     async fn answer(&mut self, reply: &Reply, outcomes: &[Outcome]) -> std::io::Result<()> {
-        if self.output.capacity() == 0 {
-            self.output = SPARE_OUTPUT.take();
-        }
-        reply.write(outcomes, self.port.gateway.serving.clock(), &mut self.output);
+        reply.write(outcomes, self.port.gateway.serving.clock(), with_room(&mut self.output));
+        self.send_if_long().await
+    }
+
+    async fn send_if_long(&mut self) -> std::io::Result<()> {
         if OUTPUT_BYTES_MAX <= self.output.len() {
             self.send().await?;
         }

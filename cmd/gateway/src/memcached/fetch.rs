@@ -72,8 +72,7 @@ impl Fetch {
 
 /// Runs the read.
 pub(super) async fn fetch(port: &Port, fetch: &Fetch) -> Outcome {
-    let deadline =
-        port.gateway.serving.replica_client().config.current().config.cluster.request_deadline;
+    let deadline = port.gateway.deadline();
     for attempt in 0..TRIES_MAX {
         let (record, last_access) = match look(port, fetch, deadline).await {
             Ok(found) => found,

@@ -36,7 +36,7 @@ async fn delete_all(port: &Port) -> Result<(), RequestError> {
     let serving = &port.gateway.serving;
     // All deletes have this timestamp, so later writes stay.
     let begun_micros = serving.clock().next().micros;
-    let deadline = serving.replica_client().config.current().config.cluster.request_deadline;
+    let deadline = port.gateway.deadline();
     let (prefix, after) = (port.gateway.options.memcached_prefix.clone(), None);
     let mut lister = serving.list(List { namespace: NAMESPACE_VALUES, prefix, after });
     loop {

@@ -26,6 +26,7 @@ mod fetch;
 mod flush;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod group;
 mod request;
 mod stats;
 mod text;
@@ -40,21 +41,35 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 pub use self::threads::serve_memcached_on_threads;
-use self::{accesses::Accesses, counters::Counters};
+use self::{accesses::Accesses, counters::Counters, group::WriteGroup};
 use crate::{Gateway, server::accept};
 
-/// Data that all connections of a port share.
+/// Data that the connections of a port share. Each of its threads has a copy.
 struct Port {
     gateway: Arc<Gateway>,
-    counters: Counters,
-    accesses: Accesses,
+    counters: Arc<Counters>,
+    accesses: Arc<Accesses>,
+    /// Belongs to this copy alone.
+    group: WriteGroup,
     /// The runtime of the other ports, if this one has threads of its own.
     shared_threads: Option<Handle>,
 }
 
 impl Port {
     fn new(gateway: Arc<Gateway>) -> Self {
-        Self { gateway, counters: Counters::new(), accesses: Accesses::new(), shared_threads: None }
+        let (counters, accesses) = (Arc::new(Counters::new()), Arc::new(Accesses::new()));
+        Self { gateway, counters, accesses, group: WriteGroup::default(), shared_threads: None }
+    }
+
+    /// The copy for a thread of the port's own. The caller's runtime has the shared threads.
+    fn for_thread(&self) -> Self {
+        Self {
+            gateway: self.gateway.clone(),
+            counters: self.counters.clone(),
+            accesses: self.accesses.clone(),
+            group: WriteGroup::default(),
+            shared_threads: Some(Handle::current()),
+        }
     }
 }
 

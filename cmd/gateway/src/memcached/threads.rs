@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tako_boxed::boxed;
 use tako_flatbuf::{BoxStream, Listener};
 use tokio::{
-    runtime::{Builder, Handle},
+    runtime::Builder,
     sync::{Mutex, oneshot},
 };
 use tokio_util::sync::CancellationToken;
@@ -52,13 +52,13 @@ pub async fn serve_memcached_on_threads(
 ) -> io::Result<()> {
     let threads = threads.max(1);
     let connections_max = gateway.options.connections_max.div_ceil(threads);
-    let port = Arc::new(Port { shared_threads: Some(Handle::current()), ..Port::new(gateway) });
+    let port = Port::new(gateway);
     let (listener, turn) = (Arc::from(listener), Arc::default());
     let mut ended = Vec::with_capacity(threads);
     let mut failure = None;
     for _ in 0..threads {
         let listener = InTurn { listener: Arc::clone(&listener), turn: Arc::clone(&turn) };
-        let (port, shutdown) = (port.clone(), shutdown.clone());
+        let (port, shutdown) = (Arc::new(port.for_thread()), shutdown.clone());
         let (end, end_of_thread) = oneshot::channel::<()>();
         let serve = async move {
             serve_port(Box::new(listener), port, connections_max, &shutdown).await;

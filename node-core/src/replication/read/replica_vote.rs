@@ -3,9 +3,8 @@
 //! Invariant: a replica that does not vote, or whose view is below the attempt's barrier, gives
 //! none. Not here: how many votes are needed, and which replicas are asked (`read.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use futures::future::BoxFuture;
 use tako_flatbuf::{Record, Request, Response, RpcError, StatAnswer, merge};
 use tako_types::{ErrorKind, NodeId, StepNumber, StoredKey, Version};
 
@@ -80,48 +79,36 @@ pub(super) fn differ_from(votes: &[ReplicaVote], shown: Option<(Version, u32)>) 
 }
 
 /// Asks a replica for its full vote, or for the entry of its index.
-pub(super) fn ask(
-    replica_client: Arc<ReplicaClient>,
-    context: RequestContext,
+pub(super) async fn ask(
+    replica_client: &ReplicaClient,
+    context: &RequestContext,
     node: NodeId,
     key: StoredKey,
     whole: bool,
     deadline: Duration,
-) -> BoxFuture<'static, (NodeId, Result<ReplicaVote, Halt<RpcError>>)> {
-    Box::pin(async move {
-        let partition = context.p;
-        let request = if whole {
-            Request::Get { partition, key }
-        } else {
-            Request::Stat { partition, keys: vec![key], merged: false }
-        };
-        let vote = match context.call(&replica_client, &node, deadline, &request).await {
-            Ok(Response::Get { record, step, voting: true, covered })
-                if context.barrier() <= step =>
-            {
-                Ok(ReplicaVote {
-                    node: node.clone(),
-                    step,
-                    shown: Shown::Whole { record, covered },
-                })
+) -> Result<ReplicaVote, Halt<RpcError>> {
+    let partition = context.p;
+    let request = if whole {
+        Request::Get { partition, key }
+    } else {
+        Request::Stat { partition, keys: vec![key], merged: false }
+    };
+    match context.call(replica_client, &node, deadline, &request).await? {
+        Response::Get { record, step, voting: true, covered } if context.barrier() <= step => {
+            Ok(ReplicaVote { node, step, shown: Shown::Whole { record, covered } })
+        }
+        Response::Stat { answers, step, voting: true } if context.barrier() <= step => {
+            match answers.first() {
+                Some(answer) => Ok(ReplicaVote { node, step, shown: Shown::Index(*answer) }),
+                None => Err(RpcError::new(ErrorKind::Internal, "an empty answer").into()),
             }
-            Ok(Response::Stat { answers, step, voting: true }) if context.barrier() <= step => {
-                match answers.first() {
-                    Some(answer) => {
-                        Ok(ReplicaVote { node: node.clone(), step, shown: Shown::Index(*answer) })
-                    }
-                    None => Err(RpcError::new(ErrorKind::Internal, "an empty answer").into()),
-                }
-            }
-            Ok(Response::Get { .. } | Response::Stat { .. }) => {
-                let text = format!("{node} is recovering and does not vote");
-                Err(RpcError::new(ErrorKind::Unavailable, text).into())
-            }
-            Ok(_) => Err(RpcError::unexpected_response().into()),
-            Err(halt) => Err(halt),
-        };
-        (node, vote)
-    })
+        }
+        Response::Get { .. } | Response::Stat { .. } => {
+            let text = format!("{node} is recovering and does not vote");
+            Err(RpcError::new(ErrorKind::Unavailable, text).into())
+        }
+        _ => Err(RpcError::unexpected_response().into()),
+    }
 }
 
 /// Asks a replica for the version of its full vote.

@@ -2,11 +2,11 @@
 //! as lines.
 
 use bytes::{Bytes, BytesMut};
-use tako_flatbuf::{Condition, Edit};
+use tako_flatbuf::{Condition, Edit, Record};
 
 use super::{
     super::request::{
-        Fields, Next, Operation, Outcome, Request, delete, expires_at, present_or,
+        Fields, KEY_BYTES_MAX, Next, Operation, Outcome, Request, delete, expires_at, present_or,
         store as store_as, stored,
     },
     BAD_LINE, ERROR, Words, is_key, number, request, say, slice_of, value_length, write_failure,
@@ -207,6 +207,40 @@ fn one(operation: Operation, reply: ClassicReply) -> Next {
     request(vec![operation], super::TextReply::Classic(reply))
 }
 
+/// The key and the length of the first line, if that is `get` of one key in its usual spelling.
+pub(in super::super) fn plain_get(input: &[u8]) -> Option<(&[u8], usize)> {
+    const NAME: &[u8] = b"get ";
+    let rest = input.strip_prefix(NAME)?;
+    let is_end = |byte: &u8| *byte == b' ' || byte.is_ascii_control();
+    let (key, rest) = rest.split_at(rest.iter().take(KEY_BYTES_MAX + 1).position(is_end)?);
+    (is_key(key) && rest.starts_with(b"\r\n")).then_some((key, NAME.len() + key.len() + 2))
+}
+
+/// Writes the answer to a [`plain_get`].
+pub(in super::super) fn write_plain_get(key: &[u8], live: Option<&Record>, out: &mut BytesMut) {
+    if let Some(record) = live {
+        write_value(key, record, false, out);
+    }
+    out.extend_from_slice(b"END\r\n");
+}
+
+fn write_value(key: &[u8], record: &Record, with_token: bool, out: &mut BytesMut) {
+    let value = record.value_bytes();
+    out.extend_from_slice(b"VALUE ");
+    out.extend_from_slice(key);
+    out.extend_from_slice(b" ");
+    write_number(out, record.head().flags.into());
+    out.extend_from_slice(b" ");
+    write_number(out, value.len() as u64);
+    if with_token {
+        out.extend_from_slice(b" ");
+        write_number(out, record.token());
+    }
+    out.extend_from_slice(b"\r\n");
+    out.extend_from_slice(value);
+    out.extend_from_slice(b"\r\n");
+}
+
 impl ClassicReply {
     pub(super) fn write(&self, outcomes: &[Outcome], out: &mut BytesMut) {
         match (self, outcomes) {
@@ -218,20 +252,7 @@ impl ClassicReply {
                         }
                         _ => continue,
                     };
-                    let value = record.value();
-                    out.extend_from_slice(b"VALUE ");
-                    out.extend_from_slice(key);
-                    out.extend_from_slice(b" ");
-                    write_number(out, record.head().flags.into());
-                    out.extend_from_slice(b" ");
-                    write_number(out, value.len() as u64);
-                    if *tokens {
-                        out.extend_from_slice(b" ");
-                        write_number(out, record.token());
-                    }
-                    out.extend_from_slice(b"\r\n");
-                    out.extend_from_slice(&value);
-                    out.extend_from_slice(b"\r\n");
+                    write_value(key, record, *tokens, out);
                 }
                 let is_failure = |it: &&Outcome| {
                     matches!(it, Outcome::Failed(_) | Outcome::Cannot(_) | Outcome::Denied(_))

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use tako_flatbuf::Misfit;
 use tako_types::HybridClock;
 
+pub(super) use self::classic::{plain_get, write_plain_get};
 use super::request::{KEY_BYTES_MAX, Next, Outcome, Request};
 
 /// Longest line. Lines that name keys to read may be longer, because clients put many keys in them.
