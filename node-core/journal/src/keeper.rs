@@ -16,6 +16,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -39,6 +40,9 @@ const FIRST_FILE_BYTES: u64 = 1 << 20;
 
 /// Linux caches a file in units as large as its first writes, and each sync walks through a whole unit.
 const ZEROS: &[u8] = &[0; 32 << 10];
+
+/// Pause after each piece of zeros, while there is time. It leaves processor and disk to requests.
+const REST: Duration = Duration::from_millis(8);
 
 /// The reason why no new file is available.
 #[derive(Debug)]
@@ -100,12 +104,21 @@ struct State {
     next_bytes: u64,
     /// True if the thread must try to prepare a spare.
     wanted: bool,
+    /// True if the spare will be needed soon.
+    is_urgent: bool,
     used_bytes: u64,
     freed: Vec<Freed>,
     /// Files kept for reuse, all of the standard length.
     kept: Vec<Blank>,
     threaded: bool,
     closing: bool,
+}
+
+impl State {
+    /// True if the thread may rest: nobody waits for it, and it has no other work.
+    fn has_time(&self) -> bool {
+        self.threaded && !self.is_urgent && !self.closing && self.freed.is_empty()
+    }
 }
 
 /// See the module.
@@ -133,6 +146,7 @@ impl Keeper {
             spare: Spare::Missing,
             next_bytes: FIRST_FILE_BYTES.min(file_bytes),
             wanted: false,
+            is_urgent: false,
             used_bytes: 0,
             freed: Vec::new(),
             kept: Vec::new(),
@@ -176,6 +190,7 @@ impl Keeper {
             // The file's single group fills it at once, so writing zeros first has no benefit.
             return self.prepare(SPARE_LARGE, bytes.next_multiple_of(4096), false);
         }
+        self.hurry();
         let mut state = self.state.lock();
         state.next_bytes = state.next_bytes.max(bytes.next_power_of_two()).min(self.file_bytes);
         loop {
@@ -211,7 +226,14 @@ impl Keeper {
 
     /// Asks the thread for the next spare. Without a thread, [`Self::take`] creates it.
     pub(crate) fn want_spare(&self) {
-        self.state.lock().wanted = true;
+        let mut state = self.state.lock();
+        (state.wanted, state.is_urgent) = (true, false);
+        self.changed.notify_all();
+    }
+
+    /// Has the spare completed without rests.
+    pub(crate) fn hurry(&self) {
+        self.state.lock().is_urgent = true;
         self.changed.notify_all();
     }
 
@@ -412,6 +434,9 @@ impl Keeper {
             if self.sync && offset < bytes {
                 handle.sync_data().map_err(|e| KeepError::of("sync a new file", &e))?;
             }
+            if offset < bytes {
+                self.changed.wait_while_for(&mut self.state.lock(), |it| it.has_time(), REST);
+            }
         }
         if self.sync {
             handle.sync_data().map_err(|e| KeepError::of("sync a new file", &e))?;
@@ -443,6 +468,24 @@ mod tests {
             }
             keeper.clear();
             assert_eq!(keeper.used_bytes(), expected.iter().sum::<u64>() * MIB);
+        }
+    }
+
+    #[test]
+    fn the_thread_rests_only_until_the_spare_is_needed() {
+        let disk: Arc<dyn Disk> = Arc::new(MemDisk::default());
+        let dir = Path::new("/journal");
+        disk.create_dir(dir).expect("in memory");
+        let keeper = Keeper::new(dir, disk, (4096, 1 << 20), false);
+        let has_time = || keeper.state.lock().has_time();
+        assert!(!has_time(), "without a thread, the writer would rest");
+        keeper.set_threaded();
+        let take = |keeper: &Keeper| drop(keeper.take(4096).expect("room"));
+        for need in [Keeper::hurry, take, Keeper::close] {
+            keeper.want_spare();
+            assert!(has_time());
+            need(&keeper);
+            assert!(!has_time());
         }
     }
 

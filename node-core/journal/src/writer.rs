@@ -380,6 +380,10 @@ impl Writer {
         self.shared.commits.record(began.elapsed(), true);
         self.current.previous = self.current.end;
         self.current.end += group.len() as u64;
+        // Under a high load, the next file must be ready before this one is full.
+        if (self.current.previous..self.current.end).contains(&(self.current.bytes / 4)) {
+            self.shared.keeper.hurry();
+        }
         Ok(())
     }
 
