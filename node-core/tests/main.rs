@@ -12,6 +12,7 @@ mod cut_short;
 mod draining;
 mod epochs;
 mod faults;
+mod groups;
 mod healing;
 mod homes;
 mod listing;

@@ -522,6 +522,52 @@ async fn a_set_that_is_too_long_leaves_no_old_value_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_get_of_one_key_has_one_answer_in_all_spellings() {
+    let place = Place::one().await;
+    let c = &mut Client::of(&place).await;
+    let (longest, too_long) = ("k".repeat(250), "k".repeat(251));
+    for (key, expiry) in [("k", 0), ("é", 0), (&longest, 0), ("expired", -1)] {
+        c.says(&format!("set {key} 7 {expiry} 1\r\nv\r\n"), "STORED\r\n").await;
+    }
+    let found = |key: &str| format!("VALUE {key} 7 1\r\nv\r\nEND\r\n");
+    let answers = [
+        ("k", found("k")),
+        ("é", found("é")),
+        (&longest, found(&longest)),
+        ("expired", "END\r\n".to_owned()),
+        ("none", "END\r\n".to_owned()),
+        (&too_long, "CLIENT_ERROR bad command line format\r\n".to_owned()),
+        ("", "ERROR\r\n".to_owned()),
+    ];
+    for (key, answer) in &answers {
+        for (before, after) in [("", "\r\n"), (" ", "\r\n"), ("", " \r\n"), ("", "\n")] {
+            c.says(&format!("get {before}{key}{after}"), answer).await;
+        }
+    }
+    // A line that arrives in two parts leaves nothing behind for the shorter one after it.
+    c.says(&format!("get k\r\nget {longest}"), &found("k")).await;
+    c.says("\r\nmn\r\n", &(found(&longest) + "MN\r\n")).await;
+    c.says("set k 7 0 1\r\nw\r\nget k\r\n", "STORED\r\nVALUE k 7 1\r\nw\r\nEND\r\n").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_set_of_many_at_once_gets_its_own_result() {
+    let place = Place::one().await;
+    // A `set` of these keys must leave its group, to get a version above theirs.
+    let ahead = place.nodes[0].serving.clock().now_micros() + 20_000_000;
+    for n in (0..100).step_by(7) {
+        let header = format!("x-timestamp: {ahead}\r\n");
+        assert_eq!(place.ask("PUT", &format!("/values/k{n}"), &header, b"old").await.status, 200);
+    }
+    let c = &mut Client::of(&place).await;
+    let sets: String = (0..100).map(|n| format!("set k{n} 0 0 2\r\n{n:02}\r\n")).collect();
+    c.says(&sets, &"STORED\r\n".repeat(100)).await;
+    for n in 0..100 {
+        c.says(&format!("get k{n}\r\n"), &format!("VALUE k{n} 0 2\r\n{n:02}\r\nEND\r\n")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_connection_keeps_its_order_and_its_input_while_it_changes_threads() {
     let place = Place::one().await;
     let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("a port");

@@ -454,6 +454,22 @@ mod tests {
     }
 
     #[test]
+    fn a_record_replaces_one_of_any_length_with_its_bytes_and_its_place() {
+        let mut index = Index::default();
+        let long = "x".repeat(COPIED_BYTES_MAX);
+        for (lsn, value) in (1..).zip(["one", "two", "a longer one", &long, &long, "six", "ten"]) {
+            let new = record("a", lsn, value);
+            assert_eq!(apply(&mut index, lsn, new.clone()), (1 < lsn).then_some(lsn - 1));
+            let held = index.get(&new.key()).expect("held");
+            assert_eq!((held.lsn, held.location().offset), (Lsn(lsn), lsn));
+            assert_eq!(
+                (held.record(), index.bytes()),
+                (Some(new.clone()), new.bytes().len() as u64)
+            );
+        }
+    }
+
+    #[test]
     fn trimming_removes_exactly_what_is_covered() {
         let mut index = Index::default();
         apply(&mut index, 1, record("a", 1, "x"));

@@ -132,7 +132,10 @@ impl Memtable {
                 inner.index.apply(durable.lsn, &record, at, |location| self.load(location));
             let key = record.key();
             inner.promises.settle(&key, record.version());
-            self.cache.remove(key.digest());
+            // A key that was in the index already is not cached.
+            if displaced.is_none() {
+                self.cache.remove(key.digest());
+            }
             displaced
         };
         self.memory_bytes.fetch_add(bytes, Ordering::Relaxed);

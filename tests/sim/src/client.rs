@@ -238,9 +238,17 @@ impl Client {
     async fn put(&self, asked: &Asked, write: Write, overtaken: &mut bool) -> Outcome {
         // Every second client retries, as the client library does.
         let put = async {
+            let serving = &asked.serving;
             match self.id % 2 {
-                0 => asked.serving.put(&write, PATIENCE).await,
-                _ => asked.serving.put_patiently(&write, PATIENCE).await,
+                0 => serving.put(&write, PATIENCE).await,
+                // As at the memcached port.
+                _ if serving.suits_group(&write) => {
+                    match serving.put_group(&[&write], PATIENCE).await.remove(0) {
+                        Ok(written) => Ok(written),
+                        Err(open) => serving.finish_write(&write, open, PATIENCE).await,
+                    }
+                }
+                _ => serving.put_patiently(&write, PATIENCE).await,
             }
         };
         let result = tokio::select! {
