@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use tako_boxed::boxed;
 use tako_flatbuf::{NodeState, Record, Request, Response, RpcError};
@@ -87,7 +87,15 @@ impl std::fmt::Display for LostState {
 /// it has checked every view, because this result decides if the folder is trusted. A shutdown must
 /// drop the future.
 pub async fn open_views(engine: &Arc<Engine>, partitions: &[PartitionId]) -> Option<LostState> {
-    let opened = stream::iter(partitions.iter().copied())
+    open_views_of(engine, stream::iter(partitions.iter().copied())).await
+}
+
+/// [`open_views`] for partitions as they come.
+pub(crate) async fn open_views_of(
+    engine: &Arc<Engine>,
+    partitions: impl Stream<Item = PartitionId>,
+) -> Option<LostState> {
+    let opened = partitions
         .map(|p| open_view(engine, p))
         .buffer_unordered(AT_ONCE)
         .collect::<Vec<_>>()

@@ -13,9 +13,9 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use tako_types::{NodeId, PartitionId};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Node;
 
@@ -24,6 +24,8 @@ const AT_ONCE: usize = 4;
 /// Longest pause after a view is opened. It is three times as long as the opening, so that requests get
 /// the processor. An opening that took longer mostly waited for the store.
 const REST_MAX: Duration = Duration::from_millis(60);
+/// In a slow move, a node spreads the opening of its views over this time, because all nodes open theirs at once.
+const OPENINGS_SPREAD: Duration = Duration::from_secs(3);
 /// Interval at which the node checks if a step closed its folder.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Pause before a pass is repeated.
@@ -119,11 +121,26 @@ impl Node {
         }
     }
 
+    /// Yields partitions when their views may be opened. They come slowly only while no request needs them here.
+    pub(super) fn paced(&self, partitions: Vec<PartitionId>) -> impl Stream<Item = PartitionId> {
+        let (current, me) = (self.config.current(), self.replica.engine().node());
+        let is_unused = |p: &PartitionId| !current.placement(*p).takes_writes(me);
+        let is_slowed = current.moves_slowly() && partitions.iter().all(is_unused);
+        let (begun, count) = (Instant::now(), partitions.len() as u32);
+        stream::iter(partitions.into_iter().zip(0..)).then(move |(p, before)| async move {
+            if is_slowed {
+                sleep_until(begun + OPENINGS_SPREAD * before / count).await;
+            }
+            p
+        })
+    }
+
     async fn enter_all(&self) -> bool {
         let engine = self.replica.engine();
         let mut wanted = self.config.current().partitions_of(engine.node());
         wanted.retain(|p| engine.view(*p).is_none() || engine.wants_view(*p));
-        let opened = stream::iter(wanted)
+        let opened = self
+            .paced(wanted)
             .map(|p| async move {
                 let begun = Instant::now();
                 let entered = self.enter(p).await;

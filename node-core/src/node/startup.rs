@@ -17,7 +17,7 @@ use tako_types::Lsn;
 use super::{Node, NodeError, folder};
 use crate::{
     membership::Gossiper,
-    recovery::{LostState, open_views, refill},
+    recovery::{LostState, open_views, open_views_of, refill},
 };
 
 /// Number of earlier folders that are remembered. Their entries leave the journal with the next
@@ -70,7 +70,7 @@ impl Node {
         }
         let replica_client = self.serving.replica_client().clone();
         let mut partitions = self.replica.held();
-        let shown = open_views(&engine, &partitions).await;
+        let shown = open_views_of(&engine, self.paced(partitions.clone())).await;
         // One round of gossip before the folder is trusted, because a peer may know a later folder.
         Gossiper::new(self.serving.clone()).round().await;
         // The round may also bring a later configuration, under which an earlier folder

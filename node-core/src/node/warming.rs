@@ -34,6 +34,8 @@ const AT_ONCE: usize = 16;
 /// Longest pause after these. It is three times as long as the reads, so that requests get the processor.
 /// Reads that took longer mostly waited for the store.
 const REST_MAX: Duration = Duration::from_millis(5);
+/// Pauses are so many times longer in a slow move, whose second writes and steps need the processor too.
+const SLOWER_IN_MOVE: u32 = 8;
 /// The record cache counts as full with less room than this.
 const FREE_BYTES_MIN: usize = 1 << 20;
 
@@ -101,7 +103,8 @@ impl Node {
             {
                 return;
             }
-            sleep((3 * begun.elapsed()).min(REST_MAX)).await;
+            let slower = if self.config.current().moves_slowly() { SLOWER_IN_MOVE } else { 1 };
+            sleep((3 * begun.elapsed()).min(REST_MAX) * slower).await;
         }
     }
 

@@ -35,7 +35,7 @@ use tako_snapshot::{Committed, Meta, PartitionWriter, Rest, SnapshotError, Snaps
 use tako_types::{ErrorKind, NodeId, PartitionId, StepNumber, limits::CLOCK_DRIFT_MAX};
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
-    time::{Instant, MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -52,6 +52,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const AT_ONCE: usize = 2;
 /// Time for a replica to open an announced step.
 const ANNOUNCE_DEADLINE: Duration = Duration::from_secs(10);
+/// Time between a step's announcements in a slow move. Twice as many nodes open it then, and a request that needs most
+/// of them must not find all of them busy.
+const ANNOUNCE_GAP: Duration = Duration::from_millis(10);
 
 /// The reason why a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -413,8 +416,12 @@ impl Snapshotter {
         let others = holders.iter().chain(leaving).filter(|node| **node != me);
         // A failing node learns of the step by gossip after it recovers.
         let others: Vec<_> = others.filter(|node| self.is_worth_asking(node)).cloned().collect();
-        stream::iter(others)
-            .for_each_concurrent(None, |node| async move {
+        let gap = if current.moves_slowly() { ANNOUNCE_GAP } else { Duration::ZERO };
+        stream::iter(others.into_iter().zip(0..))
+            .for_each_concurrent(None, |(node, before)| async move {
+                if !(gap * before).is_zero() {
+                    sleep(gap * before).await;
+                }
                 let announcement = announcement(p, previous, committed, gathered.missed(&node));
                 self.tell(&node, announcement).await;
             })

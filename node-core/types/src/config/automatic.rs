@@ -120,6 +120,12 @@ impl Published {
         self.deployments_in_use().skip(1).any(|other| other.origin() == origin)
     }
 
+    /// True during such a migration if no node is replaced. Nobody awaits it, so requests come first.
+    #[must_use]
+    pub fn moves_slowly(&self) -> bool {
+        self.moves_by_itself() && self.deployments_in_use().all(|it| it.away().next().is_none())
+    }
+
     /// The token of the machine that joined as this node.
     #[must_use]
     pub fn token_of(&self, id: &NodeId) -> Option<&str> {
