@@ -85,7 +85,7 @@ start_redis() { # [APPENDFSYNC]; without it, redis writes no file
     start redis "$redis" redis-server --bind 127.0.0.1 --port "$redis" --dir "$folder/redis" --save '' "${append[@]}"
     servers+=("$name=redis://127.0.0.1:$redis")
 }
-start_least() { # [--sync]
+start_least() { # [--sync | --keep]
     start least "$least_port" "$least" "127.0.0.1:$least_port" "$folder/least" "$@"
     servers+=("minimal server=memcached://127.0.0.1:$least_port")
 }
@@ -111,7 +111,9 @@ start_memcached
 start_redis
 start_least
 load set 'set, without sync to the disk (Tako: `durability: os`)' set
-unset 'servers[-1]'
+kill "${pids[-1]}" && wait "${pids[-1]}" || true
+unset 'servers[-1]' 'pids[-1]'
+start_least --keep
 start_etcd
 load get 'get' get
 load pipeline 'get, 16 in a pipeline' get --depth 16

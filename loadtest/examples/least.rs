@@ -2,7 +2,8 @@
 //! file at once, syncs the file and answers.
 //!
 //! Values cannot be read back, so no store can do less. The throughput of this program is therefore the
-//! limit of the machine. It has one thread, like redis: `least 127.0.0.1:PORT FILE [--sync]`.
+//! limit of the machine. With `--keep`, it also holds the answer to each key's `get`, which is the minimum for
+//! that command. It has one thread, like redis: `least 127.0.0.1:PORT FILE [--sync] [--keep]`.
 
 use std::{
     collections::HashMap,
@@ -31,19 +32,25 @@ struct Args {
     /// Answer only after the data is on the disk
     #[arg(long)]
     sync: bool,
+    /// Hold values in memory, and answer `get`
+    #[arg(long)]
+    keep: bool,
 }
+
+/// The whole answer to the `get` of each key.
+type Answers = HashMap<String, Vec<u8>>;
 
 struct Client {
     stream: TcpStream,
     input: Vec<u8>,
+    output: Vec<u8>,
 }
 
 impl Client {
     /// Reads all available bytes; `false` if the client has disconnected.
-    fn receive(&mut self) -> io::Result<bool> {
-        let mut part = [0; 64 << 10];
+    fn receive(&mut self, part: &mut [u8]) -> io::Result<bool> {
         loop {
-            match self.stream.read(&mut part) {
+            match self.stream.read(part) {
                 Ok(0) => return Ok(false),
                 Ok(count) => {
                     self.input.extend_from_slice(&part[..count]);
@@ -58,21 +65,41 @@ impl Client {
         }
     }
 
-    /// Moves complete requests to `group` and returns their number.
-    fn take(&mut self, group: &mut Vec<u8>) -> anyhow::Result<usize> {
-        let (mut taken, mut count) = (0, 0);
+    /// Moves each complete `set` to `group`, and prepares the answers.
+    fn take(&mut self, group: &mut Vec<u8>, kept: &mut Option<Answers>) -> anyhow::Result<()> {
+        let mut taken = 0;
         while let Some(line) = self.input[taken..].iter().position(|byte| *byte == b'\n') {
             let words = std::str::from_utf8(&self.input[taken..taken + line])?;
-            let bytes: usize =
-                words.split_whitespace().nth(4).context("only `set` is supported")?.parse()?;
+            let mut words = words.split_ascii_whitespace();
+            let (name, key) = (words.next(), words.next().context("a key is missing")?);
+            if name == Some("get") {
+                let answer = kept.as_ref().context("`get` needs --keep")?.get(key);
+                self.output.extend_from_slice(answer.map_or(b"END\r\n", Vec::as_slice));
+                taken += line + 1;
+                continue;
+            }
+            let bytes: usize = words.nth(2).context("only `set` and `get` are known")?.parse()?;
             let end = taken + line + 1 + bytes + 2;
             if self.input.len() < end {
                 break;
             }
-            (taken, count) = (end, count + 1);
+            if let Some(kept) = kept {
+                let head = format!("VALUE {key} 0 {bytes}\r\n");
+                let value = &self.input[taken + line + 1..end];
+                kept.insert(key.to_owned(), [head.as_bytes(), value, b"END\r\n"].concat());
+            }
+            group.extend_from_slice(&self.input[taken..end]);
+            self.output.extend_from_slice(b"STORED\r\n");
+            taken = end;
         }
-        group.extend(self.input.drain(..taken));
-        Ok(count)
+        self.input.drain(..taken);
+        Ok(())
+    }
+
+    fn answer(&mut self) -> io::Result<()> {
+        self.stream.write_all(&self.output)?;
+        self.output.clear();
+        Ok(())
     }
 }
 
@@ -87,6 +114,7 @@ fn main() -> anyhow::Result<()> {
     poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
     let (mut clients, mut next) = (HashMap::new(), 0);
     let (mut events, mut group) = (Events::with_capacity(1024), Vec::new());
+    let (mut part, mut kept) = (vec![0; 64 << 10], args.keep.then(Answers::new));
     loop {
         poll.poll(&mut events, None)?;
         let mut waiting = Vec::new();
@@ -96,15 +124,21 @@ fn main() -> anyhow::Result<()> {
             {
                 stream.set_nodelay(true)?;
                 poll.registry().register(&mut stream, Token(next), Interest::READABLE)?;
-                clients.insert(Token(next), Client { stream, input: Vec::new() });
+                clients
+                    .insert(Token(next), Client { stream, input: Vec::new(), output: Vec::new() });
                 next += 1;
             }
             let Some(client) = clients.get_mut(&token) else { continue };
-            if !client.receive().unwrap_or(false) {
+            if !client.receive(&mut part).unwrap_or(false) {
                 clients.remove(&token);
                 continue;
             }
-            waiting.push((token, client.take(&mut group)?));
+            client.take(&mut group, &mut kept)?;
+            if group.is_empty() {
+                client.answer()?;
+            } else {
+                waiting.push(token);
+            }
         }
         if !group.is_empty() {
             if FILE_BYTES < file.stream_position()? + group.len() as u64 {
@@ -116,9 +150,9 @@ fn main() -> anyhow::Result<()> {
             }
             group.clear();
         }
-        for (token, count) in waiting {
+        for token in waiting {
             if let Some(client) = clients.get_mut(&token) {
-                client.stream.write_all(&b"STORED\r\n".repeat(count))?;
+                client.answer()?;
             }
         }
     }
