@@ -58,23 +58,18 @@ impl Engine {
         self.journal.used_part().max(uncovered / self.options.uncovered_max.max(1) as f64)
     }
 
-    /// Delays a client's write according to the load, before the write is checked.
-    pub(super) async fn keep_pace(&self) {
-        if self.is_calm_after(1) {
+    /// Delays so many concurrent writes of clients according to the load, before they are checked.
+    pub(super) async fn keep_pace(&self, writes: u64) {
+        let before = self.throttle.writes.fetch_add(writes, Ordering::Relaxed);
+        if before.next_multiple_of(COUNT_EVERY) < before + writes {
+            self.count_uncovered();
+        }
+        if self.uncovered_part() <= CALM_PART {
             return;
         }
         // Steps may have covered many records since the last count.
         self.count_uncovered();
         sleep(self.throttle.wait(self.uncovered_part())).await;
-    }
-
-    /// Counts so many writes; true if they need not wait.
-    pub(super) fn is_calm_after(&self, writes: u64) -> bool {
-        let before = self.throttle.writes.fetch_add(writes, Ordering::Relaxed);
-        if before.next_multiple_of(COUNT_EVERY) < before + writes {
-            self.count_uncovered();
-        }
-        self.uncovered_part() <= CALM_PART
     }
 
     fn count_uncovered(&self) {

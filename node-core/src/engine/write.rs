@@ -100,7 +100,7 @@ impl Engine {
         intent: Intent,
     ) -> Result<Accepted, EngineError> {
         if intent == Intent::Write {
-            self.keep_pace().await;
+            self.keep_pace(1).await;
         }
         let partition = self.partition(p);
         let key = record.key();
@@ -175,13 +175,12 @@ impl Engine {
 
     /// [`Self::put`] for clients' writes that arrived together, with one append.
     pub(crate) async fn put_all(&self, records: Vec<(PartitionId, Record)>) -> Vec<Taken> {
-        let is_calm = self.is_calm_after(records.len() as u64);
+        self.keep_pace(records.len() as u64).await;
         let mut entries = Vec::with_capacity(records.len());
         let begin = |(p, record): (PartitionId, Record)| {
             let (partition, key) = (self.partition(p), record.key());
             let mut inner = partition.lock();
-            let is_free = is_calm
-                && self.expects(&inner, &key, record.version()).is_none()
+            let is_free = self.expects(&inner, &key, record.version()).is_none()
                 && matches!(self.look(&inner, &key, &record, Intent::Write, false), Ok(true));
             is_free.then(|| {
                 entries.push(entry_of(p, record));
