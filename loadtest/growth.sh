@@ -3,17 +3,19 @@
 # is loaded, read, restarted, moved to a new node, and emptied. Every key is verified before and after the move.
 # Writing ends when all records are in the store. Otherwise the smaller node would do its steps afterwards.
 # That adds up to one snapshot interval to both times, so also compare the processor time. The nodes take turns
-# at reading a tenth of their keys, so that a slow spell of the machine affects both.
+# at reading a tenth of their keys, so that a slow spell of the machine affects both. Minimal programs do the same
+# reads, and show what the machine itself charges for more keys.
 #
 #   loadtest/growth.sh [KEYS]        default: 1000000
 #
-# TAKO, COMPARE and LEAST_READS name programs to use in place of those built here. Needs curl and python3.
+# TAKO, COMPARE, LEAST and LEAST_READS name programs to use in place of those built here. Needs curl and python3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tako=${TAKO:-target/release/tako} compare=${COMPARE:-target/release/examples/compare}
 [[ -n ${TAKO:-} ]] || cargo build --quiet --release --package tako
 [[ -n ${COMPARE:-} ]] || cargo build --quiet --release --package tako-loadtest --example compare
-least=${LEAST_READS:-target/release/examples/least_reads}
+least=${LEAST:-target/release/examples/least} reader=${LEAST_READS:-target/release/examples/least_reads}
+[[ -n ${LEAST:-} ]] || cargo build --quiet --release --package tako-loadtest --example least
 [[ -n ${LEAST_READS:-} ]] || cargo build --quiet --release --package tako-loadtest --example least_reads
 keys=("${1:-1000000}" $((10 * ${1:-1000000})))
 folder=$(mktemp -d)
@@ -61,6 +63,15 @@ write() { # LOAD
     done
     exit 1
 }
+launch_least() { # at the ports of a node that does not run yet
+    "$least" "127.0.0.1:$(port 1)" "$folder/$c/least" --keep &
+    pids[${c}n$n]=$!
+    for _ in $(seq 100); do
+        upto=1 ask set-all 2> /dev/null && break
+        sleep 0.1
+    done
+    ask set-all
+}
 restart() { stop_node && launch_node && await; }
 move() {
     configure && launch_node
@@ -80,7 +91,7 @@ processor() { # since the last call for this node
     ticks[$pid]=$(awk '{ print $14 + $15 }' "/proc/$pid/stat")
     figure=$(((ticks[$pid] - before) * 1000 / $(getconf CLK_TCK)))e-3
 }
-least_reads() { figure=$("$least" "$folder/least" "${keys[c]}"); }
+least_reads() { figure=$("$reader" "$folder/least" "${keys[c]}"); }
 memory() { figure=$(awk '/VmRSS/ { print $2 / 1024 }' "/proc/${pids[${c}n$n]}/status"); }
 stored() { figure=$(du -sm "$folder/$c/store" | cut -f1); }
 row() { # TITLE FIGURE…
@@ -110,7 +121,12 @@ done
 printf '| | %s keys | %s keys | ratio |\n|---|---|---|---|\n' "${keys[@]}"
 row 'set all, s' seconds write set-all
 row 'processor time of the node for that, s' processor
-row_of_get_all 'get all, s'
+for c in 0 1; do n=2 launch_least; done
+for _ in 1 2 3; do
+    row_of_get_all 'get all, s'
+    n=2 row_of_get_all 'the same from a minimal server, s'
+done
+for c in 0 1; do n=2 stop_node || true; done
 for _ in 1 2 3 4 5; do row 'random gets per second' rate; done
 row 'memory, MiB' memory
 row 'store, with files not yet collected, MiB' stored
@@ -119,7 +135,7 @@ n=2
 row 'move, s' seconds move
 for c in 0 1; do n=1 stop_node; done
 row_of_get_all 'get all at the new node, s'
-row 'the same by the least program, s' least_reads
+row 'the same by a minimal reader, s' least_reads
 for c in 0 1; do processor; done
 row 'delete all, s' seconds write delete-all
 row 'processor time of the node for that, s' processor

@@ -274,6 +274,7 @@ impl ReplicaClient {
     /// Fetches a newer configuration from a node and adopts it. The [`ConfigCell`] logs failures.
     #[boxed]
     pub async fn fetch_configuration(&self, node: &NodeId) {
+        self.config.adopt_staged().await;
         let current = self.config.current();
         let request = Request::Configuration { above: current.epoch.number };
         let answer = self.remote(&current, node, CALL_DEADLINE, &request).await;

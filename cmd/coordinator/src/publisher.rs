@@ -209,7 +209,7 @@ impl Publisher {
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let before = self.sender.borrow().published.epoch;
+            let before = self.sender.borrow().clone();
             let (source, result) = tokio::select! {
                 _ = look.tick() => (Source::File, self.look(false).await),
                 _ = ask.tick() => (Source::Store, self.follow().await),
@@ -230,8 +230,8 @@ impl Publisher {
                 }
             };
             let in_force = self.sender.borrow().clone();
-            if in_force.published.epoch != before && self.is_moving() {
-                self.nodes.announce(&in_force.published).await;
+            if in_force.published.epoch != before.published.epoch && self.is_moving() {
+                self.nodes.announce(&before.published, &in_force.published).await;
                 drive.reset();
             }
             let trouble = match result {

@@ -25,6 +25,8 @@ const ASLEEP_EVERY: Duration = Duration::from_millis(500);
 /// Time between fetching a migration's next configuration and using it. All nodes save it meanwhile, because
 /// the coordinator tells them at once. Otherwise requests of the first would wait for the disks of the others.
 const STAGING: Duration = Duration::from_millis(120);
+/// The same in a slow move, in which the coordinator tells one node after the other.
+const STAGING_SLOWLY: Duration = Duration::from_millis(320);
 
 /// Watches the source of configurations; see the module.
 pub struct ConfigWatcher {
@@ -150,7 +152,9 @@ impl ConfigWatcher {
                     let current = cell.current();
                     let is_moving = current.migration.is_some() || document.migration.is_some();
                     if is_moving && current.epoch.number + 1 == document.epoch.number {
-                        tokio::join!(cell.stage(document.clone()), tokio::time::sleep(STAGING));
+                        let is_slow = current.moves_slowly() || document.moves_slowly();
+                        let staging = if is_slow { STAGING_SLOWLY } else { STAGING };
+                        tokio::join!(cell.stage(document.clone()), tokio::time::sleep(staging));
                         cell.adopt_staged().await;
                     }
                     cell.offer(document).await;

@@ -3,15 +3,18 @@
 //! Invariant: the newest configuration that the node may adopt is in force before its data folder
 //! is opened, and folder, store and configuration belong together (`home.rs`, `root.rs`).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tako_boxed::rare;
 use tako_snapshot::{Store, StoreSettings};
-use tako_types::{ClusterId, NodeId, config::Published};
+use tako_types::{ClusterId, NodeId, config::{Phase, Published}};
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeError, NodeOptions, OWN_PLACE_EVERY, folder::Folder, home, rival, root};
 use crate::configuration::{ConfigCell, ConfigSource, ConfigWatcher, fetch_store, newest_kept};
+
+/// The nodes that a slow move adds begin over this time. Each of them connects to all others, and asks the store.
+const STARTS_SPREAD: Duration = Duration::from_millis(1_200);
 
 /// Configuration and store of a starting node.
 pub(super) struct Configured {
@@ -37,6 +40,10 @@ impl Configured {
         // A node may start before or after the migration that adds it.
         if matches!(options.source, ConfigSource::Coordinators(_)) {
             await_own_place(options, &config, &watcher, shutdown).await?;
+            if let Some(delay) = start_delay(&config.current(), &options.id) {
+                let waited = shutdown.run_until_cancelled(tokio::time::sleep(delay)).await;
+                waited.ok_or(NodeError::Stopped)?;
+            }
         }
         let current = config.current();
         // A target without a phase is an order that only coordinators execute.
@@ -127,6 +134,15 @@ async fn await_own_place(
         }
     }
     Ok(())
+}
+
+/// The time that `me` leaves to other new nodes of a slow move; `None` if it need not wait.
+fn start_delay(current: &Published, me: &NodeId) -> Option<Duration> {
+    current.migration.as_ref().filter(|it| it.phase == Phase::Join && current.moves_slowly())?;
+    let active = current.config.active_deployment();
+    let new: Vec<_> = current.nodes().filter(|node| active.node(&node.id).is_none()).collect();
+    let rank = new.iter().position(|node| node.id == *me).filter(|rank| 0 < *rank)?;
+    Some(STARTS_SPREAD * rank as u32 / new.len() as u32)
 }
 
 fn unknown(node: &NodeId, current: &Published) -> NodeError {

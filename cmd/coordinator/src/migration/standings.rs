@@ -56,6 +56,9 @@ const STANDING_MAX: Duration = Duration::from_secs(10);
 const WITNESS_DEADLINE: Duration = Duration::from_secs(1);
 /// An announcement needs no answer, so a frozen node delays it only this long.
 const ANNOUNCE_MAX: Duration = Duration::from_millis(50);
+/// In a slow move, the announcements are spread over this time. Each node decodes and saves the configuration, and a
+/// request that needs most nodes must not find all of them busy. Nodes wait longer than this before they use it.
+const ANNOUNCE_SPREAD: Duration = Duration::from_millis(200);
 /// Longest pause after a step. The pause leaves the processors to requests, for three times as long
 /// as the step took. A longer step mostly waited for the store, and kept no processor busy.
 const REST_MAX: Duration = Duration::from_millis(75);
@@ -110,15 +113,22 @@ impl Nodes {
         join_all(all).await.into_iter().flatten().collect()
     }
 
-    /// Makes all nodes fetch a new configuration now. Any call with its number does that.
-    pub(crate) async fn announce(&self, document: &Published) {
-        let all = addresses(document).into_values().map(async |address| {
+    /// Makes all nodes fetch the configuration that follows `before`. Any call with its number does that.
+    pub(crate) async fn announce(&self, before: &Published, document: &Published) {
+        let is_slow = before.moves_slowly() || document.moves_slowly();
+        let spread = if is_slow { ANNOUNCE_SPREAD } else { Duration::ZERO };
+        let addresses = addresses(document);
+        let count = addresses.len() as u32;
+        let all = addresses.into_values().zip(0..).map(async |(address, rank)| {
+            if is_slow {
+                sleep(spread * rank / count).await;
+            }
             self.peers
                 .get(&address)
                 .call(document.epoch.number, CALL_DEADLINE, Request::Health)
                 .await
         });
-        let _answers = timeout(ANNOUNCE_MAX, join_all(all)).await;
+        let _answers = timeout(spread + ANNOUNCE_MAX, join_all(all)).await;
     }
 
     /// Asks every node for its state, and for the nodes that it hears.
