@@ -121,11 +121,17 @@ impl Node {
         }
     }
 
-    /// Yields partitions when their views may be opened. They come slowly only while no request needs them here.
+    /// Yields partitions when their views may be opened. They come slowly only while no request needs them here,
+    /// and no copy is missing.
     pub(super) fn paced(&self, partitions: Vec<PartitionId>) -> impl Stream<Item = PartitionId> {
         let (current, me) = (self.config.current(), self.replica.engine().node());
         let is_unused = |p: &PartitionId| !current.placement(*p).takes_writes(me);
-        let is_slowed = current.moves_slowly() && partitions.iter().all(is_unused);
+        // The configuration does not tell a joined node that has died from one that leaves.
+        let membership = &self.serving.replica_client().membership;
+        let stays = |id: &NodeId| current.deployments_in_use().all(|it| it.node(id).is_some());
+        let mut old = current.config.active_deployment().nodes().map(|node| &node.id);
+        let is_whole = old.all(|id| id == me || stays(id) || membership.is_live(id));
+        let is_slowed = current.moves_slowly() && is_whole && partitions.iter().all(is_unused);
         let (begun, count) = (Instant::now(), partitions.len() as u32);
         stream::iter(partitions.into_iter().zip(0..)).then(move |(p, before)| async move {
             if is_slowed {
