@@ -243,6 +243,7 @@ async fn a_scenario_runs_its_phases_and_events_and_leaves_a_page_and_a_result() 
     let of =
         |phase: &tako_loadtest::bench::PhaseFigures| phase.reads.requests + phase.writes.requests;
     assert_eq!((of(first), of(second), report.target.total.requests), (400, 600, 1000));
+    assert_eq!((first.total.requests, second.total.requests), (400, 600));
     assert_eq!((first.from, first.until, second.until), (0.0, Some(1.0), Some(2.0)));
     assert_eq!(second.rate, Some([400.0, 800.0]));
     let answered = |points: &[tako_loadtest::bench::Point]| -> u64 {

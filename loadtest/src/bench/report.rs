@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{
     args::{BenchArgs, Mode, Protocol, Verify},
     load::Driven,
-    tally::{SideTally, Tally, histogram},
+    tally::{SideTally, Tally},
     time_series::TimeSeries,
 };
 
@@ -178,13 +178,14 @@ impl Measured {
         for round in &sample.rounds {
             all.merge(&round.tally);
             seconds += round.seconds;
-            rounds.push(Operations::new(&both(&round.tally), round.seconds));
+            rounds
+                .push(Operations::new(&round.tally.reads.with(&round.tally.writes), round.seconds));
         }
         Self {
             label: sample.label,
             preloaded: sample.preloaded,
             seconds,
-            total: Operations::new(&both(&all), seconds),
+            total: Operations::new(&all.reads.with(&all.writes), seconds),
             reads: Operations::new(&all.reads, seconds),
             writes: Operations::new(&all.writes, seconds),
             rounds,
@@ -200,19 +201,6 @@ impl Measured {
             },
             errors: all.errors,
         }
-    }
-}
-
-/// Reads and writes together.
-fn both(tally: &Tally) -> SideTally {
-    let mut latency = histogram();
-    for side in [&tally.reads, &tally.writes] {
-        latency.add(&side.latency).expect("all histograms have the same bounds");
-    }
-    SideTally {
-        latency,
-        in_time: tally.reads.in_time + tally.writes.in_time,
-        bytes_in_time: tally.reads.bytes_in_time + tally.writes.bytes_in_time,
     }
 }
 

@@ -221,6 +221,13 @@ impl SideTally {
         }
     }
 
+    /// The figures of both together.
+    pub(crate) fn with(&self, other: &Self) -> Self {
+        let mut both = self.clone();
+        both.merge(other);
+        both
+    }
+
     fn merge(&mut self, other: &Self) {
         add(&mut self.latency, &other.latency);
         self.in_time += other.in_time;

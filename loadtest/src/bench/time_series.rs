@@ -53,6 +53,8 @@ pub struct PhaseFigures {
     pub reads: Operations,
     /// Writes that were due in this phase.
     pub writes: Operations,
+    /// Reads and writes together.
+    pub total: Operations,
     /// Requests without a usable answer.
     pub errors: u64,
     /// Wrong answers.
@@ -100,6 +102,7 @@ impl TimeSeries {
                 rate: phase.rate.map(|rate| [rate.from, rate.to]),
                 reads: Operations::new(&tally.reads, seconds),
                 writes: Operations::new(&tally.writes, seconds),
+                total: Operations::new(&tally.reads.with(&tally.writes), seconds),
                 errors: tally.errors,
                 wrong: tally.wrong,
             }
@@ -125,7 +128,10 @@ impl fmt::Display for TimeSeries {
             )?;
         }
         for phase in self.phases.iter().filter(|_| 1 < self.phases.len()) {
-            for (name, side) in [("reads", &phase.reads), ("writes", &phase.writes)] {
+            let is_mixed = 0 < phase.reads.requests && 0 < phase.writes.requests;
+            let both = is_mixed.then_some(("both", &phase.total));
+            let sides = [("reads", &phase.reads), ("writes", &phase.writes)];
+            for (name, side) in sides.into_iter().chain(both) {
                 let Some(latency) = side.latency else { continue };
                 write!(f, "{:<19} {name:<8}{:>10.0}", phase.name, side.rate_per_second)?;
                 for us in [latency.p50_us, latency.p99_us, latency.p999_us, latency.max_us] {
