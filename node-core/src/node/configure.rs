@@ -7,7 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use tako_boxed::rare;
 use tako_snapshot::{Store, StoreSettings};
-use tako_types::{ClusterId, NodeId, config::{Phase, Published}};
+use tako_types::{
+    ClusterId, NodeId,
+    config::{Phase, Published},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeError, NodeOptions, OWN_PLACE_EVERY, folder::Folder, home, rival, root};
@@ -171,4 +174,32 @@ pub(super) fn open_store(
     let settings = current.config.cluster.store.as_ref().map_or_else(own, StoreSettings::from);
     Store::open(&settings)
         .map_err(|error| NodeError::Store { url: settings.url.clone(), source: Box::new(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use tako_types::config::{Config, Migration};
+
+    use super::*;
+
+    #[test]
+    fn only_the_new_nodes_of_a_slow_move_start_one_after_the_other() {
+        let delays = |phase, derived_from: Option<&str>| {
+            let text = "partitions: 4\nactive_deployment: d\ntarget_deployment: e\ndeployments:\n  \
+                 d: {hash: {buckets_per_key: 1}, buckets: {b1: {n1: [n1, 47]}}}\n  \
+                 e: {hash: {buckets_per_key: 1}, buckets: {b1: {n1: [n1, 47]}, b2: {j1: [j1, 47]}, \
+                     b3: {j2: [j2, 47]}, b4: {j3: [j3, 47]}}}";
+            let mut config = Config::parse(text).expect("valid");
+            let target = config.deployments.get_mut("e").expect("it is there");
+            target.automatic.derived_from = derived_from.map(str::to_owned);
+            let migration = Migration { phase, other: "e".into(), barrier: Vec::new() };
+            let current = tako_ring::publish_migration(Arc::new(config), 2, Some(migration), None);
+            let current = current.expect("it can be laid out");
+            ["n1", "j1", "j2", "j3"].map(|id| start_delay(&current, &NodeId::new(id)))
+        };
+        let third = STARTS_SPREAD / 3;
+        assert_eq!(delays(Phase::Join, Some("d")), [None, None, Some(third), Some(2 * third)]);
+        assert_eq!(delays(Phase::Join, None), [None; 4], "an operator waits for this move");
+        assert_eq!(delays(Phase::WriteBoth, Some("d")), [None; 4], "writes need these nodes");
+    }
 }

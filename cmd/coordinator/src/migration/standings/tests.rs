@@ -1,4 +1,4 @@
-//! Tests that steps are asked of the right node, and that slow nodes are left out.
+//! Tests which nodes are asked for steps, when they hear of a configuration, and that slow ones are left out.
 
 use std::sync::Mutex;
 
@@ -7,7 +7,10 @@ use tako_flatbuf::{
     CallHead, Caller, MemoryNetwork, NodeState, PartitionStanding, Response, ServeOptions, Service,
     serve,
 };
-use tako_types::{Incarnation, Lsn, StepNumber, config::Config};
+use tako_types::{
+    Incarnation, Lsn, StepNumber,
+    config::{Config, Migration, Phase},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -54,6 +57,57 @@ async fn a_step_is_asked_of_the_node_whose_turn_it_is() {
     let first = |(p, by): (&PartitionId, &Vec<NodeId>)| (*p, rendezvous(*p, by)[0].clone());
     let turns: BTreeMap<PartitionId, NodeId> = all.iter().map(first).collect();
     assert_eq!(*taken.lock().expect("nobody panics with it"), turns);
+    stop.cancel();
+}
+
+/// A node that records the time of each announcement.
+struct Listener {
+    node: NodeId,
+    heard: Arc<Mutex<Vec<Instant>>>,
+}
+
+impl Service for Listener {
+    #[boxed]
+    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
+        if let Request::Hello { .. } = request {
+            let (node, incarnation) = (self.node.clone(), Incarnation(1));
+            return Ok(Response::Hello { cluster: None, node, incarnation });
+        }
+        self.heard.lock().expect("nobody panics with it").push(Instant::now());
+        Err(RpcError::unavailable("it only listens"))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_slow_move_is_announced_to_one_node_after_the_other() {
+    let text = "partitions: 4\nactive_deployment: d\ntarget_deployment: e\ndeployments:\n  \
+                d: {hash: {buckets_per_key: 1}, buckets: {b1: {n1: [n1, 47]}}}\n  \
+                e: {hash: {buckets_per_key: 1}, buckets: {b1: {n1: [n1, 47]}, b2: {j1: [j1, 47]}}}";
+    let moving = |derived_from: Option<&str>| {
+        let mut config = Config::parse(text).expect("valid");
+        let target = config.deployments.get_mut("e").expect("it is there");
+        target.automatic.derived_from = derived_from.map(str::to_owned);
+        let migration = Migration { phase: Phase::Join, other: "e".into(), barrier: Vec::new() };
+        tako_ring::publish_migration(Arc::new(config), 2, Some(migration), None).expect("valid")
+    };
+    let (by_hand, slow) = (moving(None), moving(Some("d")));
+    let (network, stop) = (MemoryNetwork::new(), CancellationToken::new());
+    let heard: Arc<Mutex<Vec<Instant>>> = Arc::default();
+    for id in ["n1", "j1"] {
+        let listener = network.as_host(id).listen(&format!("{id}:47")).await.expect("free");
+        let node = Arc::new(Listener { node: NodeId::new(id), heard: heard.clone() });
+        tokio::spawn(serve(listener, node, ServeOptions::default(), stop.clone()));
+    }
+    let nodes = Nodes::new(Arc::new(network.as_host("c1")), "c1");
+    let gap = async |before: &Published, document: &Published| {
+        nodes.announce(before, document).await;
+        let heard = std::mem::take(&mut *heard.lock().expect("nobody panics with it"));
+        let [first, second] = heard[..] else { panic!("not both nodes heard it: {heard:?}") };
+        second - first
+    };
+    assert_eq!(gap(&by_hand, &by_hand).await, Duration::ZERO);
+    assert_eq!(gap(&by_hand, &slow).await, ANNOUNCE_SPREAD / 2);
+    assert_eq!(gap(&slow, &by_hand).await, ANNOUNCE_SPREAD / 2, "also at its end");
     stop.cancel();
 }
 
