@@ -12,7 +12,7 @@ use std::{
 
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tako_boxed::boxed;
-use tako_flatbuf::{PutOutcome, Record, Request, RpcError};
+use tako_flatbuf::{PutOutcome, Record, Request, Response, RpcError};
 use tako_types::{
     ErrorKind, Incarnation, NodeId, Version, config::Published, limits::REQUEST_DEADLINE,
 };
@@ -124,8 +124,8 @@ pub(in crate::replication) struct AckCount {
 /// W of each set hold the record, but too few of them vote yet.
 struct Unjudged(AckCount);
 
-type PutAnswers =
-    FuturesUnordered<BoxFuture<'static, (NodeId, Result<PutOutcome, Halt<RpcError>>)>>;
+type PutAnswer = BoxFuture<'static, (NodeId, Result<PutOutcome, Halt<RpcError>>)>;
+type PutAnswers = FuturesUnordered<PutAnswer>;
 
 impl QuorumClient {
     /// Sends one record to all replicas, until W of each set acknowledge it. If only votes are missing, it is
@@ -218,30 +218,58 @@ impl QuorumClient {
         let call_time = Self::call_deadline(context.until, record.bytes().len());
         let holders = &context.placement().holders;
         let known = self.replica_client.membership.known_of(holders);
-        let put = Arc::new(Request::Put {
+        let put = Request::Put {
             partition: context.p,
             record: record.clone(),
             repair,
             until_micros,
             known: Membership::digest(&known),
-        });
-        // Boxed, because a write to this process alone does not need it.
-        self.place_at_all(context, (set, also), (put, call_time), (stamp, newer), &known).await
+        };
+        // Both are boxed, because a write to this process alone does not need them.
+        let (put, how) = ((put, call_time), (stamp, newer));
+        if let ([only], None) = (set.members, also) {
+            return self.place_at_only(context, (set, only), put, how, &known).await;
+        }
+        self.place_at_all(context, (set, also), put, how, &known, None).await
     }
 
-    /// The part of [`Self::place_once`] for several replicas, or for one that is not this process.
+    /// The part of [`Self::place_once`] for a single replica that is not this process. Its usual answer needs no
+    /// counting.
+    #[boxed]
+    async fn place_at_only(
+        &self,
+        context: &RequestContext,
+        (set, only): (SetNeed<'_>, &NodeId),
+        (put, call_time): (Request, Duration),
+        how: (VersionSource, OnNewer),
+        known: &[(NodeId, Incarnation)],
+    ) -> Result<WriteOutcome, Unjudged> {
+        let answer = put_outcome(context.call(&self.replica_client, only, call_time, &put).await);
+        if answer.as_ref().is_ok_and(|answer| counts_alone(only, answer, known)) {
+            return Ok(WriteOutcome::Done);
+        }
+        let answered = Box::pin(std::future::ready((only.clone(), answer)));
+        self.place_at_all(context, (set, None), (put, call_time), how, known, Some(answered)).await
+    }
+
+    /// The part of [`Self::place_once`] that counts answers. `answered` is given if the only replica was asked.
     #[boxed]
     async fn place_at_all(
         &self,
         context: &RequestContext,
         (set, also): (SetNeed<'_>, Option<SetNeed<'_>>),
-        (put, call_time): (Arc<Request>, Duration),
+        (put, call_time): (Request, Duration),
         (stamp, newer): (VersionSource, OnNewer),
         known: &[(NodeId, Incarnation)],
+        answered: Option<PutAnswer>,
     ) -> Result<WriteOutcome, Unjudged> {
+        let put = Arc::new(put);
         let send =
             |node: &NodeId| send(&self.replica_client, context, node, put.clone(), call_time);
-        let mut answers: PutAnswers = context.writers().map(send).collect();
+        let mut answers: PutAnswers = match answered {
+            Some(answered) => [answered].into_iter().collect(),
+            None => context.writers().map(send).collect(),
+        };
         let mut tally = Tally::new(set, also, newer);
         tally.learn(known);
         let mut last_error: Option<RpcError> = None;
@@ -395,13 +423,53 @@ fn send(
     node: &NodeId,
     put: Arc<Request>,
     deadline: Duration,
-) -> BoxFuture<'static, (NodeId, Result<PutOutcome, Halt<RpcError>>)> {
+) -> PutAnswer {
     let (replica_client, context, node) = (replica_client.clone(), context.clone(), node.clone());
     Box::pin(async move {
-        let answer = match context.call(&replica_client, &node, deadline, &put).await {
-            Ok(response) => response.put().map_err(Halt::Failed),
-            Err(halt) => Err(halt),
-        };
+        let answer = put_outcome(context.call(&replica_client, &node, deadline, &put).await);
         (node, answer)
     })
+}
+
+fn put_outcome(answer: Result<Response, Halt<RpcError>>) -> Result<PutOutcome, Halt<RpcError>> {
+    answer?.put().map_err(Halt::Failed)
+}
+
+/// True if the answer of a key's only replica completes a write: it votes, and no newer data folder of it is known.
+fn counts_alone(only: &NodeId, answer: &PutOutcome, known: &[(NodeId, Incarnation)]) -> bool {
+    let PutOutcome::Accepted { incarnation, voting: true, known: told } = answer else {
+        return false;
+    };
+    !known.iter().chain(told).any(|(node, newest)| node == only && incarnation < newest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_of_an_only_replica_counts_exactly_if_a_tally_says_so() {
+        let members = [NodeId::new("n1")];
+        let set = SetNeed { members: &members, w: 1, usual_w: 1 };
+        let folders = [("n1", 1), ("n1", 2), ("n1", 3), ("n2", 3)];
+        let folders = folders.map(|(id, number)| vec![(NodeId::new(id), Incarnation(number))]);
+        for (known, told) in folders.iter().flat_map(|a| folders.iter().map(move |b| (a, b))) {
+            for voting in [false, true] {
+                let mut tally = Tally::new(set, None, OnNewer::Refuses);
+                tally.learn(known);
+                tally.ack(&members[0], Incarnation(2), voting, told);
+                let answer = PutOutcome::Accepted {
+                    incarnation: Incarnation(2),
+                    voting,
+                    known: told.clone(),
+                };
+                let is_reached = tally.outcome() == Outcome::Reached;
+                assert_eq!(
+                    counts_alone(&members[0], &answer, known),
+                    is_reached,
+                    "{answer:?}, {known:?}"
+                );
+            }
+        }
+    }
 }
