@@ -17,6 +17,7 @@ use clap::Args;
 use crate::{
     run::{Order, RunOutcome, run},
     scenario::{scenario, scenarios},
+    watchdog::{Watchdog, processor_time},
 };
 
 const AFTER_HELP: &str = "\
@@ -53,7 +54,7 @@ pub struct SimArgs {
     /// Number of runs at the same time; by default one per processor core
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
-    /// Longest real time of one run; a run that takes longer is killed and counts as wrong
+    /// Longest time that one run may compute, or stand still; after that it is killed and counts as wrong
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     patience: u64,
     /// Report seeds in which requests failed only because of orders, but do not fail for them
@@ -182,14 +183,14 @@ fn start(
         }
         text
     });
-    let until = Instant::now() + Duration::from_secs(args.patience);
+    let (began, mut watchdog) = (Instant::now(), Watchdog::new(Duration::from_secs(args.patience)));
     let mut wrong = None;
     let status = loop {
         if let Some(status) = running.try_wait()? {
             break status;
         }
-        if until < Instant::now() {
-            wrong = Some(format!("hangs: killed after {} s", args.patience));
+        if let Some(hang) = watchdog.check(began.elapsed(), processor_time(running.id())) {
+            wrong = Some(format!("hangs: killed after it {hang} for {} s", args.patience));
             running.kill()?;
         }
         std::thread::sleep(Duration::from_millis(5));

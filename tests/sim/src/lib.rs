@@ -39,4 +39,5 @@ pub mod settings;
 pub mod siblings;
 pub mod sql;
 pub mod store;
+mod watchdog;
 pub mod world;
