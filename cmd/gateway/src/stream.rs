@@ -3,8 +3,8 @@
 //! - A client that does not read its answer is disconnected.
 //! - A client that still sends when the answer is complete gets time to read it.
 //!
-//! Invariant: no write waits longer than `stall`, and no shutdown longer than [`LINGER`]. Reads are
-//! guarded elsewhere: the head by hyper, the body by `http/body.rs`.
+//! Invariant: no write waits longer than `stall`, and no shutdown longer than that and [`LINGER`].
+//! Reads are guarded elsewhere: the head by hyper, the body by `http/body.rs`.
 
 use std::{
     future::Future,
@@ -98,7 +98,9 @@ impl AsyncWrite for ClientStream {
     /// Closes the own side, then discards bytes until the client closes its side.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_shut {
-            ready!(Pin::new(&mut self.inner).poll_shutdown(cx))?;
+            // The stream may still have bytes to send.
+            let result = Pin::new(&mut self.inner).poll_shutdown(cx);
+            ready!(self.guard(cx, result))?;
             self.is_shut = true;
             self.timer = Some(Box::pin(sleep(LINGER)));
         }
@@ -116,5 +118,25 @@ impl AsyncWrite for ClientStream {
         }
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncWriteExt as _, BufWriter, duplex},
+        time::timeout,
+    };
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shutdown_fails_if_the_client_does_not_take_the_last_bytes() {
+        let (server, _client) = duplex(1);
+        let stall = Duration::from_secs(20);
+        let mut stream = ClientStream::new(Box::new(BufWriter::new(server)), stall);
+        stream.write_all(b"the last answer").await.expect("buffered");
+        let ended = timeout(2 * stall, stream.shutdown()).await.expect("no endless wait");
+        assert_eq!(ended.expect_err("not sent").kind(), io::ErrorKind::TimedOut);
     }
 }
