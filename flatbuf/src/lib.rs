@@ -45,7 +45,7 @@ pub use message::{
 pub use metrics::RpcMetrics;
 pub use network::{
     BoxStream, Certificates, Listener, MemoryNetwork, Network, Stream, TcpNetwork, TlsError,
-    TlsListener, TlsNetwork,
+    TlsListener, TlsNetwork, batch_system_calls,
 };
 pub use peek::read_hello;
 pub use record::{Marks, Record, RecordHead, merge, merge_encoded, stamp};

@@ -61,6 +61,8 @@ pub struct GatewayOptions {
     pub certificates: Option<Arc<Certificates>>,
     /// Prefix of every key that memcached clients name.
     pub memcached_prefix: Bytes,
+    /// True if the memcached port's own threads may batch their system calls with io_uring.
+    pub may_use_io_uring: bool,
     /// File for plain writes that failed; `None` keeps none.
     pub failed_writes: Option<Arc<FailedWrites>>,
     /// Runs SQL. `None` sends all SQL to other nodes.
@@ -80,6 +82,7 @@ impl Default for GatewayOptions {
             access: None,
             certificates: None,
             memcached_prefix: Bytes::new(),
+            may_use_io_uring: true,
             failed_writes: None,
             segments: None,
         }

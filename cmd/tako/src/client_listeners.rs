@@ -39,6 +39,12 @@ pub(crate) fn kept_in(path: Option<&Path>) -> Result<Option<Arc<FailedWrites>>, 
     }
 }
 
+/// True if this environment variable turns its feature off.
+fn is_off(variable: &str) -> bool {
+    let value = std::env::var(variable).unwrap_or_default().trim().to_ascii_lowercase();
+    ["off", "no", "false", "0"].contains(&&*value)
+}
+
 impl ClientListeners {
     /// Opens the configured ports for HTTP and for memcached.
     pub(crate) async fn open(
@@ -85,6 +91,7 @@ impl ClientListeners {
             access: security.access.clone(),
             certificates: security.certificates.clone(),
             memcached_prefix: self.memcached_prefix,
+            may_use_io_uring: !is_off("TAKO_IO_URING"),
             failed_writes: self.failed_writes,
             segments: self.segments,
             ..GatewayOptions::default()

@@ -5,6 +5,8 @@
 //! must: make `connect` and `accept` cancel-safe, and return a permanent error from `accept` only
 //! if the listener is lost.
 
+#[cfg(target_os = "linux")]
+mod batch;
 mod memory;
 mod tcp;
 #[cfg(test)]
@@ -17,7 +19,7 @@ use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use memory::MemoryNetwork;
-pub use tcp::TcpNetwork;
+pub use tcp::{TcpNetwork, batch_system_calls};
 pub use tls::{Certificates, TlsError, TlsListener, TlsNetwork};
 
 /// A two-way byte stream.

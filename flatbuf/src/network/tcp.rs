@@ -43,6 +43,19 @@ impl Network for TcpNetwork {
     }
 }
 
+/// Lets the TCP streams that this thread accepts from now on share their system calls, until its runtime ends.
+///
+/// The flush of such a stream does not wait, and up to 8 KiB may be lost if it is dropped without a shutdown.
+///
+/// # Errors
+/// The runtime has several threads, or the system offers no io_uring. Each stream then makes its own calls.
+pub fn batch_system_calls() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    return super::batch::start();
+    #[cfg(not(target_os = "linux"))]
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY);
@@ -99,7 +112,11 @@ impl Listener for Tcp {
         let (stream, from) = self.listener.accept().await?;
         // This fails only if the other side has already left. The next read reports it.
         let _is_told_when_read = prepare(&stream);
-        Ok((Box::new(stream), from.to_string()))
+        #[cfg(target_os = "linux")]
+        let stream = super::batch::join(stream);
+        #[cfg(not(target_os = "linux"))]
+        let stream = Box::new(stream);
+        Ok((stream, from.to_string()))
     }
 
     fn address(&self) -> String {

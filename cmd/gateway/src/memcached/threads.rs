@@ -1,7 +1,8 @@
 //! Serves the memcached port on threads of its own, each with about the same number of connections.
 //!
 //! A request is short, so handing it to another thread costs more than the request itself. Here a connection stays
-//! on its thread. All requests that arrive there together also share one group of the journal.
+//! on its thread. All requests that arrive there together also share one group of the journal,
+//! and their system calls.
 //! Only a connection that sends many reads at once moves to the caller's threads, to use all cores.
 
 use std::{io, sync::Arc, thread};
@@ -9,7 +10,7 @@ use std::{io, sync::Arc, thread};
 use async_trait::async_trait;
 use futures::future::join_all;
 use tako_boxed::boxed;
-use tako_flatbuf::{BoxStream, Listener};
+use tako_flatbuf::{BoxStream, Listener, batch_system_calls};
 use tokio::{
     runtime::Builder,
     sync::{Mutex, oneshot},
@@ -61,6 +62,11 @@ pub async fn serve_memcached_on_threads(
         let (port, shutdown) = (Arc::new(port.for_thread()), shutdown.clone());
         let (end, end_of_thread) = oneshot::channel::<()>();
         let serve = async move {
+            if port.gateway.options.may_use_io_uring
+                && let Err(error) = batch_system_calls()
+            {
+                tracing::info!("memcached clients are served without io_uring: {error}");
+            }
             serve_port(Box::new(listener), port, connections_max, &shutdown).await;
             // Nobody waits any more if the caller was dropped.
             let _ = end.send(());
