@@ -14,7 +14,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, stream};
-use tako_types::{NodeId, PartitionId};
+use tako_types::{Lsn, NodeId, PartitionId};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Node;
@@ -168,40 +168,45 @@ impl Node {
     }
 
     async fn leave_all(&self, said: &mut BTreeSet<PartitionId>) -> bool {
-        let engine = self.replica.engine();
-        let mut all = true;
-        let current = self.config.current();
-        for p in current.partitions().filter(|p| engine.holds_any(*p)) {
-            let holder = current.placement(p).holders.contains(engine.node());
-            if holder || self.leave(p).await {
-                said.remove(&p);
-            } else {
-                all = false;
-                if said.insert(p) {
-                    let uncovered = engine.partition_status(p).uncovered;
-                    tracing::warn!(
-                        partition = p.0,
-                        uncovered,
-                        "the configuration no longer places this partition here; its records are kept \
-                         until a snapshot step covers them"
-                    );
-                }
+        let (engine, current) = (self.replica.engine(), self.config.current());
+        let is_holder = |p: &PartitionId| current.placement(*p).holders.contains(engine.node());
+        let mut kept: BTreeSet<_> =
+            current.partitions().filter(|p| engine.holds_any(*p) && !is_holder(p)).collect();
+        for (p, upto) in self.mark_as_left(&kept).await {
+            if self.leave(p, upto).await {
+                kept.remove(&p);
             }
         }
-        all
+        for p in kept.difference(said) {
+            tracing::warn!(
+                partition = p.0,
+                uncovered = engine.partition_status(*p).uncovered,
+                "the configuration no longer places this partition here; its records are kept \
+                 until a snapshot step covers them"
+            );
+        }
+        *said = kept;
+        said.is_empty()
     }
 
-    /// Leaves a partition if it has no uncovered records.
-    async fn leave(&self, p: PartitionId) -> bool {
+    /// Marks those of the partitions that have no uncovered records, and returns their marks. All share one write,
+    /// because each sync delays the journal's.
+    async fn mark_as_left(&self, partitions: &BTreeSet<PartitionId>) -> Vec<(PartitionId, Lsn)> {
         let engine = self.replica.engine();
-        let Some(upto) = engine.may_leave(p) else { return false };
-        let marked = self.identity.change(|identity| {
-            identity.left.insert(p, upto);
-        });
-        if let Err(error) = marked.await {
-            tracing::error!(partition = p.0, "cannot mark a partition as left: {error}");
-            return false;
+        let marks: Vec<_> =
+            partitions.iter().filter_map(|p| Some((*p, engine.may_leave(*p)?))).collect();
+        if !marks.is_empty()
+            && let Err(error) = self.identity.change(|it| it.left.extend(marks.clone())).await
+        {
+            tracing::error!("cannot mark partitions as left: {error}");
+            return Vec::new();
         }
+        marks
+    }
+
+    /// Leaves a partition whose mark is on disk; `false` if records came since.
+    async fn leave(&self, p: PartitionId, upto: Lsn) -> bool {
+        let engine = self.replica.engine();
         if self.config.current().placement(p).holders.contains(engine.node()) {
             // The partition came back meanwhile. The mark stays valid, because no entry below it is
             // needed.
