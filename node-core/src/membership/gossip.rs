@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tako_flatbuf::{GossipState, NodeState, Request, Response};
 use tako_types::{ErrorKind, Incarnation, NodeId};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::SILENT_AFTER;
@@ -21,6 +21,18 @@ const EVERY: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Peers called at one time.
 const AT_ONCE: usize = 32;
+/// Time between the calls of a round; see [`turn_of`].
+const GAP: Duration = Duration::from_millis(5);
+/// Longest time until the last call of a round begins.
+const SPREAD_MAX: Duration = Duration::from_millis(100);
+
+/// The time from the start of a regular round of `count` calls to the one with this rank. Calls at one moment would
+/// keep all nodes busy at once, and a request that needs most of them would wait.
+#[must_use]
+pub fn turn_of(rank: usize, count: usize) -> Duration {
+    let short = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    GAP.min(SPREAD_MAX / short(count).max(1)) * short(rank)
+}
 
 /// See the module.
 pub struct Gossiper {
@@ -48,24 +60,37 @@ impl Gossiper {
     pub async fn run(self, shutdown: CancellationToken) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // Requests may wait for the first round.
+        let mut is_spread = false;
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                _ = ticks.tick() => self.round().await,
+                _ = ticks.tick() => self.exchange_all(is_spread).await,
             }
+            is_spread = true;
         }
     }
 
     /// Exchanges states with every node once.
     pub async fn round(&self) {
+        self.exchange_all(false).await;
+    }
+
+    async fn exchange_all(&self, is_spread: bool) {
         let current = self.replica_client.config.current();
         let nodes: Vec<NodeId> = current
             .nodes()
             .map(|node| node.id.clone())
             .filter(|node| !self.replica_client.is_local(node))
             .collect();
-        stream::iter(nodes)
-            .for_each_concurrent(AT_ONCE, |node| async move { self.exchange(&node).await })
+        let (begun, count) = (Instant::now(), nodes.len());
+        stream::iter(nodes.into_iter().enumerate())
+            .for_each_concurrent(AT_ONCE, |(rank, node)| async move {
+                if is_spread && 0 < rank {
+                    sleep_until(begun + turn_of(rank, count)).await;
+                }
+                self.exchange(&node).await;
+            })
             .await;
         self.tell_who_is_silent();
         if let Some(offset) = self.replica_client.membership.clock_offset_micros() {
@@ -155,5 +180,16 @@ impl Gossiper {
             heard: Vec::new(),
             http_port: self.replica_client.http_port(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_of_a_round_take_turns_within_a_bound() {
+        assert_eq!([0, 1, 2].map(|rank| turn_of(rank, 3)), [Duration::ZERO, GAP, 2 * GAP]);
+        assert!(turn_of(998, 1_000) < turn_of(999, 1_000) && turn_of(999, 1_000) < SPREAD_MAX);
     }
 }

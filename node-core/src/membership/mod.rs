@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-pub use gossip::Gossiper;
+pub use gossip::{Gossiper, turn_of};
 use parking_lot::Mutex;
 use tako_flatbuf::{GossipState, NodeState, PartitionGossip};
 use tako_types::{Epoch, Incarnation, Latency, NodeId, PartitionId, StepNumber};

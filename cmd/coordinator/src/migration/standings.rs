@@ -12,7 +12,7 @@ use futures::{StreamExt, future::join_all, stream};
 use tako_flatbuf::{
     GossipState, Network, PeerOptions, Peers, Request, Response, RpcError, Standing,
 };
-use tako_node_core::snapshotter::rendezvous;
+use tako_node_core::{membership::turn_of, snapshotter::rendezvous};
 use tako_types::{
     ClusterId, NodeId, PartitionId,
     config::Published,
@@ -99,7 +99,11 @@ impl Nodes {
         self.peers.retain(|address| nodes.values().any(|known| known == address));
         nodes.retain(|node, _| is_asked(node));
         let number = document.epoch.number;
-        let all = nodes.iter().map(async |(node, address)| {
+        let is_slow = document.moves_slowly();
+        let all = nodes.iter().enumerate().map(async |(rank, (node, address))| {
+            if is_slow {
+                sleep(turn_of(rank, nodes.len())).await;
+            }
             let asked = timeout(STANDING_MAX, self.standing(number, address)).await;
             let late = |_| Err(RpcError::unavailable("it tells too slowly"));
             match asked.unwrap_or_else(late) {
@@ -135,7 +139,8 @@ impl Nodes {
     pub(crate) async fn witnesses(&self, document: &Published) -> BTreeMap<NodeId, Witness> {
         let nodes = addresses(document);
         self.peers.retain(|address| nodes.values().any(|known| known == address));
-        let all = nodes.iter().map(async |(node, address)| {
+        let all = nodes.iter().enumerate().map(async |(rank, (node, address))| {
+            sleep(turn_of(rank, nodes.len())).await;
             let request = Request::Gossip(GossipState::of_observer());
             match self
                 .peers
