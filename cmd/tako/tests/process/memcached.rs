@@ -153,3 +153,28 @@ fn a_proxy_serves_memcached_beside_http_and_what_stops_it_ends_its_clients() {
     assert!(cluster.stop().success());
     assert_eq!(client.read(&mut got).expect("the end"), 0);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_port_uses_io_uring_unless_it_is_turned_off_or_refused() {
+    for (setting, is_allowed) in [("", true), (" Off ", false)] {
+        let (mut cluster, port) = (Cluster::new(1), free_port());
+        cluster.arguments = vec!["--memcached".to_owned(), port.to_string()];
+        cluster.environment.push(("TAKO_IO_URING", setting.to_owned()));
+        cluster.start();
+        let mut client = TcpStream::connect(("127.0.0.1", port)).expect("connected");
+        client.set_read_timeout(Some(Duration::from_secs(20))).expect("a time-out");
+        client.write_all(b"set k 0 0 1\r\nv\r\nquit\r\n").expect("sent");
+        assert_eq!(io::read_to_string(client).expect("an answer"), "STORED\r\n");
+
+        let proxy = cluster.pid("p1").expect("it runs").as_raw_nonzero();
+        let files = std::fs::read_dir(format!("/proc/{proxy}/fd")).expect("its files");
+        let has_ring = files
+            .filter_map(|file| file.ok()?.path().read_link().ok())
+            .any(|target| target.to_string_lossy().contains("io_uring"));
+        let log = std::fs::read_to_string(cluster.var().join("log/p1.log")).expect("its log");
+        let was_refused = log.contains("served without io_uring");
+        assert_eq!(has_ring || was_refused, is_allowed, "{setting:?}: {log}");
+        assert!(cluster.stop().success());
+    }
+}
