@@ -1,6 +1,6 @@
 //! Batched streams on real sockets.
 
-use std::{future::Future, io, time::Duration};
+use std::{future::Future, io, sync::Weak, time::Duration};
 
 use futures::{FutureExt as _, future::join_all};
 use socket2::SockRef;
@@ -31,6 +31,10 @@ async fn pair() -> (BoxStream, TcpStream) {
         stream.set_nodelay(true).expect("an option");
     }
     (join(server), client)
+}
+
+fn fail_ring() {
+    OF_THREAD.with_borrow(Weak::upgrade).expect("a batch").calls.lock().ring.fail();
 }
 
 fn bytes(length: usize, seed: usize) -> Vec<u8> {
@@ -115,13 +119,15 @@ async fn a_long_write_and_a_shutdown_wait_for_earlier_bytes() {
 #[tokio::test]
 async fn a_dropped_stream_closes_although_its_client_does_not_read() {
     with_batch(async {
-        let (mut server, mut client) = pair().await;
+        // Each open socket holds its batch.
+        let holders = || OF_THREAD.with_borrow(Weak::strong_count);
+        let without = holders();
+        let (mut server, _client) = pair().await;
         fill(&mut server).await;
+        assert_eq!(holders(), without + 1);
         drop(server);
-        // Only a closed socket refuses bytes. An open one would take them, and then block.
-        while client.write_all(b"more").await.is_ok() {
-            yield_now().await;
-        }
+        yield_now().await;
+        assert_eq!(holders(), without);
     })
     .await;
 }
@@ -169,17 +175,29 @@ async fn a_stream_goes_on_on_another_thread_with_a_read_in_any_state() {
 async fn connections_go_on_after_the_kernel_has_refused_a_batch() {
     with_batch(async {
         let (mut server, mut client) = pair().await;
-        assert!(server.read(&mut [0]).now_or_never().is_none());
-        client.write_all(b" and waiting").await.expect("a write");
         server.write_all(b"queued").await.expect("a write");
-        let batch = OF_THREAD.with_borrow(std::sync::Weak::upgrade).expect("a batch");
-        batch.calls.lock().ring.fail();
-        let mut back = [0; 18];
-        client.read_exact(&mut back[..6]).await.expect("the queued bytes");
+        fail_ring();
+        let mut back = [0; 6];
+        client.read_exact(&mut back).await.expect("the queued bytes");
+        assert_eq!(&back, b"queued");
         tokio::spawn(echo(server, 20_000));
-        client.read_exact(&mut back[6..]).await.expect("an echo");
-        assert_eq!(&back, b"queued and waiting");
         talk(client, 0).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_read_gets_its_bytes_although_the_kernel_refuses_its_batch() {
+    with_batch(async {
+        let (mut server, mut client) = pair().await;
+        // The socket's first event must be over. It would report the byte a second time.
+        assert!(server.read(&mut [0]).now_or_never().is_none());
+        for _ in 0..3 {
+            yield_now().await;
+        }
+        fail_ring();
+        client.write_all(b"x").await.expect("a write");
+        assert_eq!(server.read_u8().await.expect("a byte"), b'x');
     })
     .await;
 }
