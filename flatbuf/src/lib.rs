@@ -48,7 +48,7 @@ pub use network::{
     TlsListener, TlsNetwork, batch_system_calls,
 };
 pub use peek::read_hello;
-pub use record::{Marks, Record, RecordHead, merge, merge_encoded, stamp};
+pub use record::{Marks, Prefix, Record, RecordHead, merge, merge_encoded, stamp};
 pub use segment::{DroppedPart, SEGMENT_INDEX_FLAG, SegmentHead, SegmentIndex, SegmentPart};
 pub use server::{Caller, ServeOptions, Service, serve};
 pub use siblings::{Seen, Sibling, Siblings, StoreOrder};

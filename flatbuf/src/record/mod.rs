@@ -10,10 +10,12 @@
 mod checksum;
 mod codec;
 mod merge;
+mod prefix;
 mod stamp;
 #[cfg(test)]
 mod tests;
 
 pub use codec::{Marks, Record, RecordHead};
 pub use merge::{merge, merge_encoded};
+pub use prefix::Prefix;
 pub use stamp::stamp;

@@ -11,8 +11,7 @@ use crate::generated::record::RecordTable;
 /// Returns the version and checksum, or `None` if the bytes are not a record.
 #[must_use]
 pub fn stamp(record: &[u8]) -> Option<(Version, u32)> {
-    let table = Unverified::new(record)?;
-    Some((table.version(), u32::from_le_bytes(table.number(RecordTable::VT_CRC))))
+    Some(Unverified::new(record)?.stamp())
 }
 
 /// The table of a record. Reads stay within its bytes, but nothing else is checked.
@@ -26,11 +25,18 @@ pub(super) struct Unverified<'a> {
 impl<'a> Unverified<'a> {
     pub(super) fn new(record: &'a [u8]) -> Option<Self> {
         let table = u32::from_le_bytes(part(record, 0)?) as usize;
-        // A table begins with the distance back to its vtable.
-        let distance = i32::from_le_bytes(part(record, table)?);
-        let start = table.checked_add_signed(isize::try_from(distance).ok()?.checked_neg()?)?;
-        let length = usize::from(u16::from_le_bytes(part(record, start)?));
-        Some(Self { record, table, places: record.get(start..start + length)? })
+        Some(Self { record, table, places: vtable(record, table, part(record, table)?)? })
+    }
+
+    /// Splits the record where its table begins; `None` unless the vtable is in the first part.
+    pub(super) fn split(&self) -> Option<(&'a [u8], &'a [u8])> {
+        let (prefix, rest) = self.record.split_at_checked(self.table)?;
+        Self::of_parts(prefix, rest).map(|_| (prefix, rest))
+    }
+
+    /// Reads the parts of [`Self::split`]. Positions count from the start of `rest`.
+    pub(super) fn of_parts(prefix: &'a [u8], rest: &'a [u8]) -> Option<Self> {
+        Some(Self { record: rest, table: 0, places: vtable(prefix, prefix.len(), part(rest, 0)?)? })
     }
 
     fn place(&self, field: u16) -> Option<usize> {
@@ -57,6 +63,17 @@ impl<'a> Unverified<'a> {
         let number = |field| u64::from_le_bytes(self.number(field));
         Version { micros: number(RecordTable::VT_MICROS), origin: number(RecordTable::VT_ORIGIN) }
     }
+
+    pub(super) fn stamp(&self) -> (Version, u32) {
+        (self.version(), u32::from_le_bytes(self.number(RecordTable::VT_CRC)))
+    }
+}
+
+/// The vtable of the table at `table`, which begins with the `distance` back to it.
+fn vtable(bytes: &[u8], table: usize, distance: [u8; 4]) -> Option<&[u8]> {
+    let distance = isize::try_from(i32::from_le_bytes(distance)).ok()?;
+    let start = table.checked_add_signed(distance.checked_neg()?)?;
+    bytes.get(start..start + usize::from(u16::from_le_bytes(part(bytes, start)?)))
 }
 
 fn part<const BYTES: usize>(record: &[u8], at: usize) -> Option<[u8; BYTES]> {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use tako_types::{ErrorKind, Key, Kind, StoredKey, Version};
 
-use super::{Marks, Record, RecordHead, merge, merge_encoded, stamp};
+use super::{Marks, Prefix, Record, RecordHead, merge, merge_encoded, stamp};
 use crate::{RecordError, fuzz, golden};
 
 fn key(name: &[u8]) -> StoredKey {
@@ -59,6 +59,17 @@ proptest! {
         let found = stamp(&bytes);
         if let Ok(record) = Record::decode_trusted(bytes) {
             prop_assert_eq!(found, Some((record.version(), record.crc())));
+        }
+    }
+
+    /// There are more different prefixes here than are shared, so some records stay whole.
+    #[test]
+    fn a_split_record_has_its_bytes_its_stamp_and_its_key(bytes in any_bytes()) {
+        if let Ok(record) = Record::decode_trusted(bytes) {
+            let (prefix, rest) = Prefix::split(&record);
+            prop_assert_eq!(&prefix.join(rest), record.bytes());
+            prop_assert_eq!(prefix.stamp(rest), Some((record.version(), record.crc())));
+            prop_assert!(prefix.bytes().len() <= record.key_range().start as usize);
         }
     }
 

@@ -9,8 +9,8 @@
 //!
 //! Pure: no I/O, no clock. Locking and the snapshot belong to the partition (`partition.rs`).
 //!
-//! There may be millions of entries, so each one is small: a slot and the encoded record. Key
-//! lookups read the key inside that record.
+//! There may be millions of entries, so each one is small: a slot and the encoded record without
+//! its shared prefix. Key lookups read the key inside that record.
 
 use std::{collections::VecDeque, hash::BuildHasher as _, ops::Bound};
 
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use slab::Slab;
-use tako_flatbuf::{Record, stamp};
+use tako_flatbuf::{Prefix, Record, stamp};
 use tako_journal::Location;
 use tako_types::{Lsn, RecordStat, StoredKey, Version, merge_order};
 
@@ -47,8 +47,18 @@ pub(crate) struct HeldRecord {
 /// read back from its [`Location`].
 #[derive(Debug)]
 enum Body {
-    Copied { key_at: u32, key_bytes: u16, record: Box<[u8]> },
-    Shared { key_at: u32, key_bytes: u16, record: Box<Bytes> },
+    /// `key_at` counts from the start of `rest`.
+    Copied {
+        key_at: u32,
+        key_bytes: u16,
+        prefix: Prefix,
+        rest: Box<[u8]>,
+    },
+    Shared {
+        key_at: u32,
+        key_bytes: u16,
+        record: Box<Bytes>,
+    },
     Away(Box<Away>),
 }
 
@@ -83,7 +93,8 @@ impl HeldRecord {
         // `limits` allows no longer stored key.
         let (key_at, key_bytes) = (key.start, u16::try_from(key.len()).unwrap_or(u16::MAX));
         let body = if bytes.len() <= COPIED_BYTES_MAX {
-            Body::Copied { key_at, key_bytes, record: bytes.as_ref().into() }
+            let (prefix, rest, key_at) = split(record);
+            Body::Copied { key_at, key_bytes, prefix, rest: rest.into() }
         } else {
             Body::Shared { key_at, key_bytes, record: Box::new(bytes.clone()) }
         };
@@ -92,10 +103,12 @@ impl HeldRecord {
 
     /// Holds another record of the same key. One of the same length takes the old one's memory.
     fn replace(&mut self, lsn: Lsn, new: &Record, location: Location) {
+        let (new_prefix, new_rest, new_key_at) = split(new);
         match &mut self.body {
-            Body::Copied { key_at, record, .. } if record.len() == new.bytes().len() => {
-                record.copy_from_slice(new.bytes());
-                (*key_at, self.lsn, self.place) = (new.key_range().start, lsn, place_of(location));
+            Body::Copied { key_at, prefix, rest, .. } if rest.len() == new_rest.len() => {
+                rest.copy_from_slice(new_rest);
+                (*key_at, *prefix) = (new_key_at, new_prefix);
+                (self.lsn, self.place) = (lsn, place_of(location));
             }
             _ => *self = Self::new(lsn, new, location),
         }
@@ -103,13 +116,12 @@ impl HeldRecord {
 
     /// Version and checksum of its record.
     pub(crate) fn stamp(&self) -> (Version, u32) {
-        let record: &[u8] = match &self.body {
-            Body::Copied { record, .. } => record,
-            Body::Shared { record, .. } => record,
-            Body::Away(away) => return (away.stat.version, away.crc),
-        };
         // These bytes were checked to be a record before they came into the index.
-        stamp(record).unwrap_or_default()
+        match &self.body {
+            Body::Copied { prefix, rest, .. } => prefix.stamp(rest).unwrap_or_default(),
+            Body::Shared { record, .. } => stamp(record).unwrap_or_default(),
+            Body::Away(away) => (away.stat.version, away.crc),
+        }
     }
 
     pub(crate) fn version(&self) -> Version {
@@ -124,7 +136,7 @@ impl HeldRecord {
     /// Length of the record.
     fn bytes(&self) -> u32 {
         match &self.body {
-            Body::Copied { record, .. } => record.len() as u32,
+            Body::Copied { prefix, rest, .. } => (prefix.bytes().len() + rest.len()) as u32,
             Body::Shared { record, .. } => record.len() as u32,
             Body::Away(away) => away.bytes,
         }
@@ -133,7 +145,7 @@ impl HeldRecord {
     /// The bytes of its stored key.
     pub(crate) fn key_bytes(&self) -> &[u8] {
         let (record, key_at, key_bytes): (&[u8], _, _) = match &self.body {
-            Body::Copied { key_at, key_bytes, record } => (record, key_at, key_bytes),
+            Body::Copied { key_at, key_bytes, rest, .. } => (rest, key_at, key_bytes),
             Body::Shared { key_at, key_bytes, record } => (record, key_at, key_bytes),
             Body::Away(away) => return &away.key,
         };
@@ -155,7 +167,7 @@ impl HeldRecord {
     /// The record, unless it left memory.
     pub(crate) fn record(&self) -> Option<Record> {
         let bytes = match &self.body {
-            Body::Copied { record, .. } => Bytes::copy_from_slice(record),
+            Body::Copied { prefix, rest, .. } => prefix.join(rest),
             Body::Shared { record, .. } => Bytes::clone(record),
             Body::Away(_) => return None,
         };
@@ -164,16 +176,6 @@ impl HeldRecord {
 
     pub(crate) fn found(&self) -> FoundRecord {
         FoundRecord { record: self.record(), location: self.location() }
-    }
-
-    /// Returns the record without copying it.
-    pub(crate) fn into_record(self) -> Option<Record> {
-        let bytes = match self.body {
-            Body::Copied { record, .. } => Bytes::from(record),
-            Body::Shared { record, .. } => *record,
-            Body::Away(_) => return None,
-        };
-        Record::reread(bytes)
     }
 
     /// Memory that the record uses now, in bytes.
@@ -398,6 +400,12 @@ impl Index {
     }
 }
 
+/// A record's prefix, its other bytes, and the position of the key in these.
+fn split(record: &Record) -> (Prefix, &[u8], u32) {
+    let (prefix, rest) = Prefix::split(record);
+    (prefix, rest, record.key_range().start - (record.bytes().len() - rest.len()) as u32)
+}
+
 fn place_of(location: Location) -> (u32, u32) {
     let short = |number: u64| u32::try_from(number).expect("a place in a journal is below 2^32");
     (short(location.file), short(location.offset))
@@ -466,6 +474,28 @@ mod tests {
                 (held.record(), index.bytes()),
                 (Some(new.clone()), new.bytes().len() as u64)
             );
+        }
+    }
+
+    #[test]
+    fn a_small_record_is_held_in_few_bytes_beside_its_value() {
+        let new = record("key-0000000", 1, &"x".repeat(100));
+        let held = HeldRecord::new(Lsn(1), &new, at(1));
+        let Body::Copied { rest, .. } = &held.body else { panic!("{held:?}") };
+        assert!(rest.len() - 100 + size_of::<HeldRecord>() <= 116, "{}", rest.len());
+    }
+
+    #[test]
+    fn a_record_with_other_fields_replaces_one_of_the_same_length() {
+        let (mut index, plain) = (Index::default(), record("a", 1, "x"));
+        for (lsn, length) in (1..).step_by(2).zip(0..24) {
+            apply(&mut index, lsn, record("a", lsn, &"x".repeat(length)));
+            let version = Version { micros: lsn + 1, origin: 1 };
+            let head = RecordHead { version, flags: 7, ..*plain.head() };
+            let new = Record::encode(&plain.key(), head, None, b"y");
+            apply(&mut index, lsn + 1, new.clone());
+            let held = index.get(&new.key()).expect("held");
+            assert_eq!((held.stamp(), held.record()), ((version, new.crc()), Some(new)));
         }
     }
 

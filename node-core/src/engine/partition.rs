@@ -184,7 +184,7 @@ impl Partition {
                 trimmed.locations.push(held.location());
                 trimmed.memory_bytes += held.memory_bytes();
                 if let Some(missed) = known
-                    && let Some(record) = held.into_record()
+                    && let Some(record) = held.record()
                 {
                     // The new view surely shows this record only if its version is above everything
                     // that the old view showed. An older record may have arrived late, after a
