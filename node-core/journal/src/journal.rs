@@ -28,7 +28,7 @@ use crate::{
     Blocking, Disk, Durability, Entry, JournalError, Location, Pending, Recovered, Sink, Writer,
     files::{Files, path_of},
     format::{ENTRY_BYTES_MAX, ENTRY_HEADER_BYTES, open_entry},
-    keeper::Keeper,
+    keeper::{KEPT_FOR, Keeper},
     recover::{RESTART, recover},
     writer::Shared,
 };
@@ -139,7 +139,7 @@ impl Journal {
         shared.keeper.want_spare();
         let keeper = thread::Builder::new()
             .name("journal-keeper".into())
-            .spawn(move || keeping.keeper.run())
+            .spawn(move || keeping.keeper.run(KEPT_FOR))
             .map_err(spawn_error)?;
         let committer = Arc::new(Mutex::new(Committer { writer, round: Round::default() }));
         let direct = (!shared.sync()).then(|| Direct::new(committer.clone()));

@@ -2,7 +2,7 @@
 //! budget.
 //!
 //! Unneeded files are kept for reuse. This halves the disk writes, because a new file is filled
-//! with zeros first. Invariants:
+//! with zeros first. They are removed when writes pause. Invariants:
 //! - `used_bytes` counts every journal file on disk, including the spare, from before its creation
 //!   until after its removal. Files kept for reuse are counted separately, and are removed if their
 //!   room is needed.
@@ -33,6 +33,8 @@ const SPARE: &str = "spare.tmp";
 const SPARE_LARGE: &str = "spare-large.tmp";
 /// Share of the budget for kept files: one part in this many.
 const KEPT_PART: u64 = 4;
+/// Kept files are removed when the thread has had no work for this long.
+pub(crate) const KEPT_FOR: Duration = Duration::from_secs(60);
 
 /// Length of the first file. Each further one is twice as long, up to the standard length. So a node that starts
 /// writes few zeros before it serves.
@@ -261,6 +263,7 @@ impl Keeper {
     /// Removes all unneeded files. They are gone on return, even if another thread removes them.
     pub(crate) fn make_room(&self) {
         self.free_now();
+        let _until_removed = self.removing.lock();
         let kept = std::mem::take(&mut self.state.lock().kept);
         for blank in kept {
             self.remove(&blank.path);
@@ -327,13 +330,18 @@ impl Keeper {
         self.state.lock().threaded = true;
     }
 
-    /// Body of the keeper's thread; runs until [`Self::close`].
-    pub(crate) fn run(&self) {
+    /// Body of the keeper's thread; runs until [`Self::close`]. See [`KEPT_FOR`].
+    pub(crate) fn run(&self, kept_for: Duration) {
         let mut state = self.state.lock();
         loop {
             match self.turn(&mut state) {
                 Turn::Done => {}
-                Turn::Nothing => self.changed.wait(&mut state),
+                Turn::Nothing if state.kept.is_empty() => self.changed.wait(&mut state),
+                Turn::Nothing => {
+                    if self.changed.wait_for(&mut state, kept_for).timed_out() {
+                        MutexGuard::unlocked(&mut state, || self.make_room());
+                    }
+                }
                 Turn::Closing => return,
             }
         }
@@ -487,6 +495,32 @@ mod tests {
             need(&keeper);
             assert!(!has_time());
         }
+    }
+
+    #[test]
+    fn kept_files_are_removed_when_writes_pause() {
+        let (disk, dir) = (Arc::new(MemDisk::default()), Path::new("/journal"));
+        disk.create_dir(dir).expect("in memory");
+        let keeper = Keeper::new(dir, disk.clone(), (4096, 1 << 20), false);
+        let freed = (1..=3).map(|file| {
+            let blank = keeper.take(4096).expect("room");
+            disk.rename(&blank.path, &path_of(dir, file)).expect("it is there");
+            keeper.on_named();
+            Freed { file, bytes: blank.bytes, handle: Some(blank.handle) }
+        });
+        keeper.free(freed.collect());
+        assert_eq!(disk.paths().len(), 3, "all are kept");
+        let is_gone = std::thread::scope(|scope| {
+            scope.spawn(|| keeper.run(Duration::from_millis(1)));
+            let is_gone = (0..10_000).any(|_| {
+                std::thread::sleep(Duration::from_millis(1));
+                disk.paths().len() == 1
+            });
+            keeper.close();
+            is_gone
+        });
+        assert!(is_gone, "only the spare stays: {:?}", disk.paths());
+        assert_eq!(keeper.used_bytes(), 4096);
     }
 
     #[test]
