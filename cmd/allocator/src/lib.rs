@@ -1,7 +1,8 @@
 //! The memory allocator (mimalloc) of every program that links this crate.
 //!
 //! A request often frees memory on another thread than the one that allocated it. mimalloc handles
-//! this with a tenth less processor time than the system's allocator.
+//! this with a tenth less processor time than the system's allocator. Its version 3 also lets that thread
+//! return the memory; in version 2, it stays with an idle thread.
 //!
 //! This is a crate of its own because every allocation passes through this code. The programs' own crates are
 //! compiled without optimization (docs/decisions/0014).
@@ -12,12 +13,19 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// mimalloc's option `purge_delay`, in milliseconds. Its Rust interface has no name for it.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
-/// Keeps freed memory for a moment before it goes back to the system. With mimalloc's 10 ms, each commit and step
+/// Keeps freed memory for half a second before it goes back to the system. Otherwise each commit and step
 /// faults its buffers in again. Call this before the first thread starts. `MIMALLOC_PURGE_DELAY` overrides it.
 #[allow(unsafe_code, reason = "options are set through mimalloc's C interface")]
 pub fn delay_purges() {
     // SAFETY: the call stores a number in a static table, and checks the option's range itself.
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 500) }
+}
+
+/// Gives memory that has been free for a moment back to the system. Otherwise only later allocations do that.
+#[allow(unsafe_code, reason = "this is a function of mimalloc's C interface")]
+pub fn purge() {
+    // SAFETY: any thread may call this at any time. It touches only memory that is free.
+    unsafe { libmimalloc_sys::mi_collect(false) }
 }
 
 /// Forbids huge pages before the first allocation, which the Rust runtime makes before `main`.
@@ -40,4 +48,35 @@ pub fn allow_huge_pages(is_allowed: bool) {
     let _ = rustix::thread::disable_transparent_huge_pages(!is_allowed);
     #[cfg(not(target_os = "linux"))]
     let _ = is_allowed;
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::{fs, sync::mpsc, thread, time::Duration};
+
+    fn resident_mib() -> u64 {
+        let status = fs::read_to_string("/proc/self/status").expect("Linux has it");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("its line");
+        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") >> 10
+    }
+
+    #[test]
+    fn the_memory_of_an_idle_thread_goes_back_to_the_system_when_another_frees_it() {
+        let (hand_over, handed) = mpsc::channel();
+        let (_end, ended) = mpsc::channel::<()>();
+        thread::spawn(move || {
+            let blocks: Vec<_> = (0..200_000).map(|_| vec![1u8; 1_000]).collect();
+            hand_over.send(blocks).expect("the test waits");
+            let _ = ended.recv();
+        });
+        let blocks = handed.recv().expect("the thread made them");
+        let full = resident_mib();
+        drop(blocks);
+        let is_back = (0..100).any(|_| {
+            thread::sleep(Duration::from_millis(100));
+            super::purge();
+            resident_mib() < full / 4
+        });
+        assert!(is_back, "{} of {full} MiB stayed", resident_mib());
+    }
 }

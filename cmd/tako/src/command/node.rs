@@ -3,8 +3,8 @@
 //! Order of a shutdown: a joined node hands its partitions over. Then refuse new HTTP requests, complete open
 //! ones, drain the node, close it.
 
-mod huge_pages;
 mod join;
+mod memory;
 mod meter;
 
 use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
@@ -172,7 +172,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     // The process ends with the node. Freeing its caches entry by entry would take seconds for each gigabyte.
     std::mem::forget(node.replica.engine().clone());
     looks.pass_to(node.look.clone());
-    tokio::spawn(huge_pages::follow_use(args.memory.unwrap_or_else(memory_bytes)));
+    tokio::spawn(memory::follow_use(args.memory.unwrap_or_else(memory_bytes)));
     let ports = if joins { (None, None) } else { (args.port, args.memcached_port) };
     let mut client_listeners =
         match client_listeners(&node, &id, ports, (instead.host, args.trough), &security).await {

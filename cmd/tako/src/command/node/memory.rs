@@ -1,4 +1,4 @@
-//! Decides when a node's memory may come in huge pages.
+//! Tends a node's memory: returns what is free to the system, and decides when it may come in huge pages.
 //!
 //! Gigabytes of small records are read and written faster in huge pages. But the system also fills the gaps in
 //! them. So they are off for a small process, when memory is short, and after much of it was freed.
@@ -11,10 +11,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Smaller processes gain little. Clearing a huge page also stalls a request while many processes start.
 const RESIDENT_BYTES_MIN: u64 = 256 << 20;
 
-/// Switches huge pages on and off for a node that may use `memory` bytes. Returns if it cannot measure its use.
+/// Does this for a node that may use `memory` bytes. Returns if it cannot measure its use.
 pub(super) async fn follow_use(memory: u64) {
     let mut highest = 0;
     while let Some(resident) = meter::resident_bytes() {
+        tako_allocator::purge();
         highest = resident.max(highest);
         tako_allocator::allow_huge_pages(are_worth_it(resident, highest, memory));
         tokio::time::sleep(LOOK_EVERY).await;
