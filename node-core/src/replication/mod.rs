@@ -28,6 +28,7 @@
 
 mod available;
 mod change;
+mod completed;
 mod health;
 mod list;
 mod patient;
@@ -46,6 +47,7 @@ use std::{
 
 use change::key_locks::KeyLocks;
 pub use change::{Change, FirstRound, Rounds};
+use completed::Completed;
 pub use health::Health;
 pub use list::{List, Lister, MajorityListing};
 use read::AskedForSteps;
@@ -189,6 +191,7 @@ pub struct QuorumClient {
     finishing_count: Arc<AtomicUsize>,
     clock_off_micros: AtomicU64,
     asked_for_steps: AskedForSteps,
+    completed: Completed,
     key_locks: KeyLocks,
     stopped: AtomicBool,
     /// Stores the ceiling below which versions are issued. A proxy has none, because its origin is unique.
@@ -207,6 +210,7 @@ impl QuorumClient {
             finishing_count: Arc::new(AtomicUsize::new(0)),
             clock_off_micros: AtomicU64::new(0),
             asked_for_steps: AskedForSteps::default(),
+            completed: Completed::default(),
             key_locks: KeyLocks::default(),
             stopped: AtomicBool::new(false),
             ceiling: OnceLock::new(),

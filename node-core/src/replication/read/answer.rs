@@ -16,6 +16,8 @@
 //! chosen before its configuration was published, so reads may have met later steps meanwhile. And it binds
 //! the target's nodes, but after an abort the active set is read, which may be behind.
 //!
+//! A record also lasts if this process completed its write or write-back (`../completed.rs`).
+//!
 //! Any other record goes to W of each set, by the rules of every write. The other set's indexes are
 //! not asked first. That would cost a round too, and could not show which of their records came
 //! from folders that were lost since. A node that has this very record answers without a journal
@@ -95,7 +97,10 @@ impl QuorumClient {
         let Some(record) = newest.record else { return Ok(ReadAnswer::Sure(None)) };
         let repairs = context.document.config.active_deployment().read_repair;
         let alone = context.placement().also_write.is_none();
-        let lasts = alone || !repairs || self.lasts(context, newest.covered_at).await?;
+        let is_complete =
+            || level == Level::Usual && self.completed.has(&context.document, &record);
+        let lasts =
+            alone || !repairs || is_complete() || self.lasts(context, newest.covered_at).await?;
         if repairs && (newest.differ || !lasts) {
             let written = self.write_back(context, &record, level).await?;
             match written {

@@ -156,6 +156,10 @@ impl QuorumClient {
                     let trace = few.trace.or_some(count);
                     return WriteOutcome::TooFew(TooFew { trace, ..few });
                 }
+                (Ok(WriteOutcome::Done), _) if level == Level::Usual => {
+                    self.completed.note(&context.document, record);
+                    return WriteOutcome::Done;
+                }
                 (Ok(placed), _) => return placed,
                 (Err(Unjudged(count)), _) => *held.insert(count),
             };

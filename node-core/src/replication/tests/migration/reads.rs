@@ -269,17 +269,24 @@ async fn a_step_that_the_other_set_opened_since_gossip_told_is_asked_for_once() 
 async fn the_other_set_is_asked_again_for_a_later_step_or_after_a_moment() {
     for (now, read, other, _) in moves() {
         let scene = Scene::new(now).await;
-        scene.show(read);
+        // Each read finds a newer record, because none is written back twice.
+        let newest = Arc::new(AtomicU64::new(RECORD));
+        for n in read {
+            let newest = newest.clone();
+            let held = move || Some(record(newest.load(Ordering::Acquire)));
+            scene.node(*n).answers(move |request| shows(request, held(), true));
+        }
         let opened = scene.open(other);
         scene.see(other, 6);
         for written in [1, 2] {
-            assert_eq!(scene.get_by(1).await.expect("all are there"), Some(RECORD));
+            let found = scene.get_by(1).await.expect("all are there");
+            assert_eq!(found, Some(newest.fetch_add(1, Ordering::AcqRel)));
             scene.serving.finish().await;
             assert_eq!(scene.written(other), 3 * written, "no step is known to show it");
         }
         opened.store(7, Ordering::Release);
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(scene.get_by(1).await.expect("all are there"), Some(RECORD));
+        assert_eq!(scene.get_by(1).await.expect("all are there"), Some(RECORD + 2));
         assert_eq!(scene.written(other), 6, "it is asked again");
         let asked = other.iter().map(|n| scene.node(*n).asked("stat")).sum::<usize>();
         assert!(asked <= 6, "asked {asked} times");
@@ -296,6 +303,62 @@ async fn a_read_that_asks_for_a_step_and_meets_a_newer_document_begins_again() {
     other.iter().for_each(|n| scene.node(*n).knows([next.clone()]));
     assert_eq!(scene.get_by(1).await.expect("all are there"), Some(RECORD));
     assert!(other.iter().any(|n| scene.node(*n).asked("get") > 0), "the new set answered");
+}
+
+/// Writes the key under `first`, and returns how many records a read under `then` sends to the new set.
+async fn written_back_after(first: Published, w: Option<usize>, then: Published) -> usize {
+    let scene = Scene::new(first).await;
+    scene.keep(OLD);
+    scene.keep(NEW);
+    let version = scene.put(w).await.expect("all are there").version;
+    scene.serving.finish().await;
+    scene.moves_on(then);
+    let before = scene.written(NEW);
+    assert_eq!(scene.get().await.expect("all are there"), Some(version.micros));
+    scene.serving.finish().await;
+    scene.written(NEW) - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_this_process_completed_in_the_move_is_not_written_back() {
+    let at = |number, phase| document(number, Some(phase), OLD, NEW);
+    for (first, then) in [(Phase::Join, Phase::WriteBoth), (Phase::WriteBoth, Phase::ReadNew)] {
+        assert_eq!(written_back_after(at(1, first), None, at(2, then)).await, 0, "{first:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_with_its_own_w_or_under_another_file_is_written_back() {
+    let at = |number, phase| document(number, Some(phase), OLD, NEW);
+    let join = at(1, Phase::Join);
+    assert_eq!(written_back_after(join.clone(), Some(1), at(2, Phase::WriteBoth)).await, 3);
+
+    let mut config = (*join.config).clone();
+    config.cluster.snapshot.interval *= 2;
+    let earlier = tako_ring::publish_migration(Arc::new(config), 1, join.migration, None);
+    let earlier = earlier.expect("it can be laid out");
+    assert_eq!(written_back_after(earlier, None, at(2, Phase::WriteBoth)).await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_record_of_a_key_is_written_back_once() {
+    for (now, read, other, _) in moves() {
+        let scene = Scene::new(now).await;
+        let away = scene.keep(other);
+        scene.keep(read);
+        for _ in 0..2 {
+            away.store(true, Ordering::Release);
+            scene.put(None).await.expect_err("the other set has nothing of it");
+            scene.serving.finish().await;
+            away.store(false, Ordering::Release);
+            let before = scene.written(other);
+            for _ in 0..3 {
+                scene.get().await.expect("all are there").expect("the read set has it");
+                scene.serving.finish().await;
+            }
+            assert_eq!(scene.written(other) - before, 3, "one record to each node");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
