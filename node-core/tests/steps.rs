@@ -1,10 +1,14 @@
-//! Tests of steps while peers are down, and at the end of the process.
+//! Tests of steps while peers are down, during a move, and at the end of the process.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, eventually, one_bucket, put};
+use crate::common::{
+    Cluster, eventually,
+    moving::{Move, fresh, partition_of, put_at},
+    one_bucket, put,
+};
 use tako_node_core::snapshotter::StepError;
-use tako_types::{NodeId, limits::CALL_DEADLINE};
+use tako_types::{Kind, NodeId, config::Phase, limits::CALL_DEADLINE};
 use tokio::time::timeout;
 
 const THREE: [&str; 3] = ["n1", "n2", "n3"];
@@ -99,4 +103,25 @@ async fn an_idle_connection_to_a_frozen_peer_does_not_make_it_heard() {
     })
     .await;
     assert_eq!(client.membership.read_rank(&n3), FAILING);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_automatic_move_postpones_a_step_by_one_interval() {
+    let moving = Move { interval: "1s", from: ("d", &[&[1]]), to: ("t", &[&[4]]) };
+    let cluster = Cluster::started(&moving.start(), &["n1"]).await;
+    let by_hand = moving.phase(2, Phase::WriteBoth, Vec::new());
+    let mut config = (*by_hand.config).clone();
+    config.deployments.get_mut("t").expect("the target").automatic.derived_from = Some("d".into());
+    let automatic = tako_ring::publish_migration(config.into(), 2, by_hand.migration, None);
+    cluster.publish(&automatic.expect("a document")).await;
+    let node = cluster.node("n1");
+    eventually("n1 has it", async || node.config.current().moves_slowly()).await;
+
+    let began = Instant::now();
+    put_at(node, 2, &fresh("k", Kind::Value, "v")).await.expect("taken");
+    let is_covered =
+        async || node.replica.engine().partition_status(partition_of("k")).uncovered == 0;
+    eventually("a step comes although none is forced", is_covered).await;
+    // A slow machine only makes this longer.
+    assert!(Duration::from_secs(2) <= began.elapsed(), "{:?}", began.elapsed());
 }

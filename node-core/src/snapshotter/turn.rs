@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tako_flatbuf::PartitionGossip;
 use tako_snapshot::{DueRow, PartitionWriter, Rest};
-use tako_types::{NodeId, PartitionId};
+use tako_types::{NodeId, PartitionId, config::Phase};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,6 +16,8 @@ const MISSED_INTERVALS: u32 = 3;
 /// Longest wait for another node that is writing a step; longer than all deadlines of a step
 /// together.
 const STEP_LASTS_MAX: Duration = Duration::from_secs(5 * 60);
+/// Longest time that a slow move postpones a step. The move forces steps of its own, with pauses between them.
+const POSTPONED_MAX: Duration = Duration::from_secs(10);
 /// Shortest interval between two searches for due rows.
 const DUE_EVERY: Duration = Duration::from_secs(60);
 /// Longest wait after a failed step; the wait doubles up to this.
@@ -131,11 +133,23 @@ impl Snapshotter {
         let full = status.uncovered_bytes > current.config.cluster.snapshot.bytes
             || self.engine.uncovered_part() > 0.5;
         let rank = self.rank(p, &current.placement(p).snapshotters);
-        let patience = interval + interval * MISSED_INTERVALS * rank;
+        let mut patience = interval + interval * MISSED_INTERVALS * rank;
+        let forces_steps = current.migration.as_ref().is_some_and(|it| it.phase != Phase::Join);
+        if forces_steps
+            && current.moves_slowly()
+            && self.has_all_copies(&current.placement(p).read.nodes)
+        {
+            patience += interval.min(POSTPONED_MAX);
+        }
         if self.another_steps(p) {
             return waited >= patience + STEP_LASTS_MAX;
         }
         waited >= patience || (rank == 0 && full)
+    }
+
+    fn has_all_copies(&self, replicas: &[NodeId]) -> bool {
+        let membership = &self.replica_client.membership;
+        replicas.iter().all(|node| node == self.engine.node() || membership.is_live(node))
     }
 
     /// True if this node's writer has work in a partition without new writes. Deleted values use

@@ -29,7 +29,7 @@ pub fn deployments(interval: &str, of: &[(&str, &[&[usize]])], target: Option<&s
          active_deployment: {}\n",
         of[0].0
     );
-    if interval != "1h" {
+    if interval.ends_with("ms") {
         text.push_str("tombstone_grace: 500ms\n");
     }
     if let Some(target) = target {

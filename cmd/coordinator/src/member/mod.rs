@@ -36,6 +36,8 @@ use crate::automatic::report::{Machine, PATH, Reply, Report, Resources, Usage, W
 const EVERY: Duration = Duration::from_secs(2);
 /// The interval while this process waits for a change.
 const EVERY_WAITING: Duration = Duration::from_millis(250);
+/// The longest interval while it waits for its partitions to move. That takes many seconds, and many nodes may ask.
+const EVERY_LEAVING: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Time before a joining node logs why it waits. Short waits are normal.
 const QUIET: Duration = Duration::from_secs(2);
@@ -210,7 +212,7 @@ impl Member {
                 Err(why) if UNANSWERED_MAX <= answered.elapsed() => return Err(why),
                 Err(_) => {}
             }
-            sleep(EVERY_WAITING).await;
+            sleep((began.elapsed() / 2).clamp(EVERY_WAITING, EVERY_LEAVING)).await;
         }
         Err(format!("the coordinator did not finish within {limit:?}"))
     }
