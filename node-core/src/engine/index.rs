@@ -487,13 +487,13 @@ mod tests {
 
     #[test]
     fn a_record_with_other_fields_replaces_one_of_the_same_length() {
-        let (mut index, plain) = (Index::default(), record("a", 1, "x"));
-        for (lsn, length) in (1..).step_by(2).zip(0..24) {
-            apply(&mut index, lsn, record("a", lsn, &"x".repeat(length)));
-            let version = Version { micros: lsn + 1, origin: 1 };
-            let head = RecordHead { version, flags: 7, ..*plain.head() };
+        for length in 0..24 {
+            let (mut index, plain) = (Index::default(), record("a", 1, &"x".repeat(length)));
+            let version = Version { micros: 2, origin: 1 };
+            let head = RecordHead { version, expires_at_micros: 7, ..*plain.head() };
             let new = Record::encode(&plain.key(), head, None, b"y");
-            apply(&mut index, lsn + 1, new.clone());
+            apply(&mut index, 1, plain);
+            apply(&mut index, 2, new.clone());
             let held = index.get(&new.key()).expect("held");
             assert_eq!((held.stamp(), held.record()), ((version, new.crc()), Some(new)));
         }
