@@ -1,6 +1,7 @@
 //! Acknowledged writes survive processes that are killed with -9, and deleted folders.
 
 use rustix::process::Signal;
+use tokio_util::sync::CancellationToken;
 
 use crate::support::{
     Cluster, http, http_with, lives, must_be_ready, must_get, must_put, put, signal, wait_for,
@@ -38,12 +39,14 @@ fn with_one_of_three_nodes_killed_reads_and_writes_go_on_and_it_can_come_back() 
 fn with_everything_killed_at_once_every_acknowledged_value_is_there_afterwards() {
     let mut cluster = Cluster::started(3);
     // Clients write while the processes are killed. Only acknowledged writes count.
+    let stop = &CancellationToken::new();
     let acknowledged: Vec<usize> = std::thread::scope(|scope| {
+        let _stops = stop.drop_guard_ref();
         let proxy = cluster.proxy;
         let writer = scope.spawn(move || {
             let mut acknowledged = Vec::new();
             for n in 0.. {
-                if !put(proxy, &format!("key/{n}"), &format!("value {n}")) {
+                if stop.is_cancelled() || !put(proxy, &format!("key/{n}"), &format!("value {n}")) {
                     break;
                 }
                 acknowledged.push(n);

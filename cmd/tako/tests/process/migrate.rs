@@ -1,11 +1,9 @@
 //! `tako migrate` with a cluster that serves.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-};
+use std::thread;
 
 use serde_json::Value;
+use tokio_util::sync::CancellationToken;
 
 use crate::support::{Cluster, http, json, must_get, must_put, wait_for};
 
@@ -30,11 +28,13 @@ pub(crate) fn started() -> Cluster {
 
 /// Writes and reads all the time while `meanwhile` runs. No request may fail.
 pub(crate) fn while_writing<T>(proxy: u16, meanwhile: impl FnOnce() -> T) -> (usize, T) {
-    let done = AtomicBool::new(false);
+    let done = CancellationToken::new();
     thread::scope(|scope| {
+        // The scope waits for the writer, so a failure of `meanwhile` must stop it too.
+        let _stops = done.drop_guard_ref();
         let writer = scope.spawn(|| {
             let mut written = 0;
-            while !done.load(Ordering::Acquire) {
+            while !done.is_cancelled() {
                 let key = format!("during{written}");
                 let (status, body) = http("PUT", proxy, &format!("/values/{key}"), key.as_bytes())
                     .expect("the proxy answers");
@@ -45,7 +45,7 @@ pub(crate) fn while_writing<T>(proxy: u16, meanwhile: impl FnOnce() -> T) -> (us
             written
         });
         let out = meanwhile();
-        done.store(true, Ordering::Release);
+        done.cancel();
         (writer.join().expect("the writer saw no failure"), out)
     })
 }

@@ -3,9 +3,11 @@
 use std::{
     io::Write as _,
     net::TcpStream,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    sync::atomic::{AtomicUsize, Ordering},
     thread,
 };
+
+use tokio_util::sync::CancellationToken;
 
 use crate::support::{Cluster, http, http_with, json, must_be_ready, tako, wait_for};
 
@@ -42,7 +44,8 @@ fn make_accounts(port: u16, segment: &str) {
 #[derive(Default)]
 struct Progress {
     moves: AtomicUsize,
-    stop: AtomicBool,
+    /// A test must also cancel this when it fails, because it waits for its clients.
+    stop: CancellationToken,
 }
 
 impl Progress {
@@ -58,7 +61,7 @@ impl Progress {
 /// Moves money between accounts until it shall stop. Returns the number of moves that were answered.
 fn move_money(port: u16, segment: &str, client: usize, progress: &Progress) -> usize {
     let mut moves = 0;
-    while !progress.stop.load(Ordering::Relaxed) {
+    while !progress.stop.is_cancelled() {
         let (from, to) = ((7 * moves + client) % ACCOUNTS, (3 * moves + 1) % ACCOUNTS);
         let id = format!("{client}-{moves}");
         // The notes are long, so that pages leave the head of the segment.
@@ -97,6 +100,7 @@ fn every_transaction_is_there_once_although_each_node_is_killed() {
     segments.iter().for_each(|segment| make_accounts(proxy, segment));
     let progress = Progress::default();
     let moves: Vec<usize> = thread::scope(|scope| {
+        let _stops = progress.stop.drop_guard_ref();
         let clients: Vec<_> = segments
             .iter()
             .map(|segment| scope.spawn(|| move_money(proxy, segment, 0, &progress)))
@@ -111,7 +115,7 @@ fn every_transaction_is_there_once_although_each_node_is_killed() {
                 must_be_ready(port);
             }
         }
-        progress.stop.store(true, Ordering::Relaxed);
+        progress.stop.cancel();
         clients.into_iter().map(|client| client.join().expect("it ends")).collect()
     });
     for (segment, moves) in segments.iter().zip(moves) {
@@ -129,12 +133,12 @@ fn a_backup_under_load_has_whole_segments() {
     segments.iter().for_each(|segment| make_accounts(proxy, segment));
     let progress = Progress::default();
     thread::scope(|scope| {
+        let _stops = progress.stop.drop_guard_ref();
         for segment in &segments {
             scope.spawn(|| move_money(proxy, segment, 0, &progress));
         }
         progress.wait_for(100);
         let made = tako(&["ctl", "backup", "create", "busy", "--store", &store]);
-        progress.stop.store(true, Ordering::Relaxed);
         assert!(made.status.success(), "{made:?}");
     });
     cluster.stop();
@@ -244,8 +248,10 @@ fn segments_are_whole_after_all_disks_are_lost_under_load() {
         held.iter().filter_map(|partition| partition["step"].as_u64()).max()
     };
     let before = wait_for("the steps", steps);
+    let stop = CancellationToken::new();
     thread::scope(|scope| {
-        scope.spawn(|| (0..100_000).any(|_| write().is_err()));
+        let _stops = stop.drop_guard_ref();
+        scope.spawn(|| while !stop.is_cancelled() && write().is_ok() {});
         wait_for("three more steps", || steps().filter(|now| before + 3 <= *now));
         ["n1", "n2", "n3", "p1"].into_iter().for_each(|process| cluster.kill(process));
     });
