@@ -13,9 +13,15 @@ use crate::{
 const D: (&str, &[usize]) = ("d", &[1, 2, 3]);
 const T: (&str, &[usize]) = ("t", &[2, 3, 4]);
 
+/// The interval of steps. The tests share an S3 server that answers one request at a time. On a slow machine, a step of
+/// each partition in each second is more than it can do.
+fn interval(cluster: &Cluster) -> &'static str {
+    if cluster.environment.is_empty() { "1s" } else { "10s" }
+}
+
 /// Starts a cluster of three nodes that serve. The fourth node is not started.
 fn started(mut cluster: Cluster) -> Cluster {
-    cluster.configure_move("1s", &[D, T], "d", None);
+    order(&cluster, "d", None);
     cluster.start();
     for n in 0..20 {
         must_put(cluster.proxy, &format!("before{n}"), "value");
@@ -36,7 +42,7 @@ fn wait_for_phase(cluster: &Cluster, phase: Option<&str>) {
 }
 
 fn order(cluster: &Cluster, active: &str, target: Option<&str>) {
-    cluster.configure_move("1s", &[D, T], active, target);
+    cluster.configure_move(interval(cluster), &[D, T], active, target);
 }
 
 #[test]
