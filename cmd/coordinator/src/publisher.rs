@@ -41,7 +41,7 @@ use crate::{
     file_authority::FileAuthority,
     files::Files,
     http::{Document, Shared, Source},
-    migration::standings::Nodes,
+    migration::{idle::IdleSteps, standings::Nodes},
     publish::{Found, Only, Wanted, into_document, lay_out, parse, publish, warn},
 };
 
@@ -106,6 +106,7 @@ pub(crate) struct Publisher {
     nodes: Nodes,
     /// Nodes that do not answer during a migration, and since when.
     away: BTreeMap<NodeId, Instant>,
+    idle_steps: IdleSteps,
     /// Updates over HTTP.
     orders: mpsc::Receiver<ConfigUpdate>,
 }
@@ -187,6 +188,7 @@ impl Publisher {
             file,
             nodes,
             away,
+            idle_steps: IdleSteps::default(),
             orders,
         })
     }

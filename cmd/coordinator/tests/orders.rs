@@ -183,3 +183,14 @@ async fn an_order_does_not_wait_for_all_the_steps_that_hang() {
     let end = world.until_phase(None).await;
     assert_eq!(end.config.cluster.request_deadline, Duration::from_secs(7));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_move_ends_although_the_new_node_is_always_a_step_behind() {
+    let world = World::new().await;
+    world.steps_on.store(true, Ordering::SeqCst);
+    let c1 = world.machine("c1", &file("d", None, "")).start().await;
+    c1.must_take(&file("d", Some("t"), "")).await;
+    world.until_phase(Some(Phase::WriteBoth)).await;
+    c1.must_take(&file("t", None, "")).await;
+    assert_eq!(world.until_phase(None).await.config.active, "t");
+}

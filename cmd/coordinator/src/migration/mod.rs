@@ -12,6 +12,7 @@
 //! reasons to wait. [`standings`] asks the nodes. The published configurations are the only state,
 //! so a restarted coordinator continues from the one in force.
 
+pub(crate) mod idle;
 pub(crate) mod order;
 pub(crate) mod phases;
 pub(crate) mod standings;

@@ -21,6 +21,7 @@ use tako_types::{
 };
 
 use super::{
+    idle::IdleSteps,
     order::{Order, leaving},
     standings::{FOREIGN, Standings, cluster_of, is_foreign},
 };
@@ -33,6 +34,7 @@ pub(crate) struct MigrationState<'a> {
     pub(crate) file: &'a Config,
     pub(crate) order: Order,
     pub(crate) standings: &'a Standings,
+    pub(crate) idle_steps: &'a IdleSteps,
     pub(crate) patient: bool,
     /// Nodes that have been silent since an earlier phase, or that no other node hears.
     pub(crate) long_away: &'a BTreeSet<NodeId>,
@@ -269,7 +271,7 @@ impl MigrationState<'_> {
     ///
     /// Later steps would be correct, too. But each reaches the nodes of the other set later, so
     /// waiting for the newest could start again and again. If a node had no uncovered entry, the
-    /// newest known step counts. It is at least as new as the step that this node had seen.
+    /// step in [`IdleSteps`] counts, or else the newest known one.
     fn covering_step(
         &self,
         p: PartitionId,
@@ -283,8 +285,9 @@ impl MigrationState<'_> {
                 .iter()
                 .any(|(covered, of, upto)| covered == node && *of == folder && lsn <= *upto)
         };
-        let first = |&noted: &(&NodeId, (Incarnation, Lsn))| match noted.1.1 {
-            Lsn(0) => rows.iter().map(|row| row.step).max(),
+        let newest = || rows.iter().map(|row| row.step).max();
+        let first = |&noted: &(&NodeId, (Incarnation, Lsn))| match noted {
+            (node, (folder, Lsn(0))) => self.idle_steps.get(node, folder, p).or_else(newest),
             _ => rows.iter().filter(|row| covers(row, noted)).map(|row| row.step).min(),
         };
         // Later steps cover everything that an earlier one does. So the highest of these steps

@@ -82,11 +82,13 @@ impl Publisher {
         let long_away = &long_away.map(|(node, _)| node.clone()).chain(down).collect();
         let patient = since.elapsed() < PATIENCE;
         let standings = &standings;
+        self.idle_steps.note(number, standings);
         let next = next(&MigrationState {
             in_force: document,
             file,
             order,
             standings,
+            idle_steps: &self.idle_steps,
             patient,
             long_away,
         });

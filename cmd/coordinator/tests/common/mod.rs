@@ -7,7 +7,7 @@ use std::{
     path::Path,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -60,6 +60,8 @@ pub struct World {
     pub stuck_in: Arc<Mutex<Option<Phase>>>,
     /// True if the nodes hold records that no step covers, and never complete a step.
     pub hangs: Arc<AtomicBool>,
+    /// True if a node has a later step each time it is asked, and n2 stays one behind n1.
+    pub steps_on: Arc<AtomicBool>,
     stop: CancellationToken,
 }
 
@@ -70,6 +72,7 @@ impl World {
             store: Arc::new(Store::in_memory()),
             stuck_in: Arc::default(),
             hangs: Arc::default(),
+            steps_on: Arc::default(),
             stop: CancellationToken::new(),
             network,
         };
@@ -81,6 +84,8 @@ impl World {
                 store: world.store.clone(),
                 stuck_in: world.stuck_in.clone(),
                 hangs: world.hangs.clone(),
+                steps_on: world.steps_on.clone(),
+                steps: AtomicU64::new(if id == "n1" { 2 } else { 1 }),
             });
             tokio::spawn(serve(listener, node, ServeOptions::default(), world.stop.clone()));
         }
@@ -353,6 +358,8 @@ struct Node {
     store: Arc<Store>,
     stuck_in: Arc<Mutex<Option<Phase>>>,
     hangs: Arc<AtomicBool>,
+    steps_on: Arc<AtomicBool>,
+    steps: AtomicU64,
 }
 
 impl Service for Node {
@@ -368,12 +375,15 @@ impl Service for Node {
         let number = document.epoch.number;
         let is_stuck = phase.is_some() && phase == *self.stuck_in.lock();
         let hangs = self.hangs.load(Ordering::SeqCst);
+        let steps_on =
+            self.steps_on.load(Ordering::SeqCst) && matches!(request, Request::Standing { .. });
+        let step = if steps_on { self.steps.fetch_add(1, Ordering::SeqCst) } else { 1 };
         let row = |partition| PartitionStanding {
             partition,
             holder: document.placement(partition).holders.contains(&self.id),
             adopted_lsn: Some(Lsn(0)),
             last_lsn: Lsn(0),
-            step: StepNumber(1),
+            step: StepNumber(step),
             uncovered: u64::from(hangs),
             recovered: true,
             voting: true,

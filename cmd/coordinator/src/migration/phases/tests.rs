@@ -103,6 +103,7 @@ fn without_waiting_for(
         file: &file,
         order,
         standings,
+        idle_steps: &IdleSteps::default(),
         patient: true,
         long_away: &BTreeSet::new(),
     })
@@ -122,6 +123,7 @@ fn after(document: &Published, order: Order, standings: &Standings, patient: boo
         file: &file,
         order,
         standings,
+        idle_steps: &IdleSteps::default(),
         patient,
         long_away: &BTreeSet::new(),
     })
@@ -227,6 +229,23 @@ fn reads_wait_for_no_step_later_than_the_first_that_covers() {
 }
 
 #[test]
+fn a_node_without_uncovered_entries_needs_the_newest_step_of_its_first_report() {
+    let (n2, mut idle_steps) = (NodeId::new("n2"), IdleSteps::default());
+    // n1 has `step`, and n2 has noted its entries under the epoch `noted`.
+    let mut round = |epoch, noted, step| {
+        let mut standings = changed(&["n1"], |it| it.partitions[0].step = StepNumber(step));
+        standings.get_mut(&n2).expect("one of six").noted = noted;
+        idle_steps.note(epoch, &standings);
+        assert_eq!(idle_steps.get(&n2, Incarnation(6), P), None, "another folder");
+        idle_steps.get(&n2, FOLDER, P).map(|step| step.0)
+    };
+    assert_eq!(round(EPOCH, EPOCH - 2, 4), None);
+    assert_eq!(round(EPOCH, EPOCH, 5), Some(5));
+    assert_eq!(round(EPOCH, EPOCH, 6), Some(5));
+    assert_eq!(round(EPOCH + 2, EPOCH + 2, 7), Some(7));
+}
+
+#[test]
 fn a_barrier_rests_on_enough_of_the_old_set() {
     let both = in_force(Phase::WriteBoth, vec![]);
     let finish =
@@ -250,7 +269,15 @@ fn who_was_waited_for_in_one_phase_holds_up_no_other_one() {
     let after = |standings: &Standings, away: &[&str]| {
         let long_away = &away.iter().map(|node| NodeId::new(node)).collect();
         let in_force = &both;
-        next(&MigrationState { in_force, file: &file, order, standings, patient: true, long_away })
+        next(&MigrationState {
+            in_force,
+            file: &file,
+            order,
+            standings,
+            idle_steps: &IdleSteps::default(),
+            patient: true,
+            long_away,
+        })
     };
     let one_less = without(all(9), &["n3"]);
     assert_eq!(after(&one_less, &[]), Next::Wait(vec!["n3 does not answer".into()]));
@@ -378,6 +405,7 @@ fn a_node_that_is_given_up_stands_in_for_no_living_one_at_the_barrier() {
             file: &file,
             order,
             standings,
+            idle_steps: &IdleSteps::default(),
             patient: false,
             long_away: &BTreeSet::new(),
         })
