@@ -125,3 +125,13 @@ async fn an_automatic_move_postpones_a_step_by_one_interval() {
     // A slow machine only makes this longer.
     assert!(Duration::from_secs(2) <= began.elapsed(), "{:?}", began.elapsed());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_takes_steps_again_without_a_failure_after_another_took_one() {
+    let cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
+    for id in ["n1", "n2", "n1", "n2"] {
+        put(cluster.serving(id), "k", id).await.expect("written");
+        let step = cluster.node(id).snapshotter.step_here(crate::common::key("k").partition(2));
+        step.await.expect("the fenced writer is not used");
+    }
+}

@@ -109,7 +109,7 @@ pub struct StepMetrics {
 /// State of one partition's steps.
 #[derive(Default)]
 struct Slot {
-    /// Open from the first step here until an error occurs or another node becomes the snapshotter.
+    /// Open from the first step here until an error occurs, or a step finds that another node took over.
     writer: AsyncMutex<Option<PartitionWriter>>,
     timing: Mutex<turn::Timing>,
     /// True while a step is written; gossip reports it to the other replicas.
@@ -268,6 +268,11 @@ impl Snapshotter {
         slot: &Slot,
         held: &mut Option<PartitionWriter>,
     ) -> Result<StepNumber, StepError> {
+        // Another node has taken a step since, so this writer is fenced and its step would fail.
+        let newest = self.newest_step_known(p).max(self.engine.step(p).0);
+        if let Some(fenced) = held.take_if(|writer| writer.meta().step.0 < newest) {
+            fenced.close().await;
+        }
         let writer = match held {
             Some(writer) => writer,
             None => {
