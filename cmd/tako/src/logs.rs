@@ -2,6 +2,7 @@
 //!
 //! Important events also go to the event log, which the process shows at `GET /events`.
 
+mod fenced;
 mod file;
 mod level;
 
@@ -97,7 +98,7 @@ pub(crate) fn start(args: &LogArgs) -> Result<Arc<EventLog>, Failure> {
     let events = EventLog::new(format!("{:x}", SystemClock.now_micros()));
     let events = Arc::new(events.with_level(Box::new(level)));
     let keeper = Keeper(events.clone()).with_filter(LevelFilter::INFO);
-    tracing_subscriber::registry().with(logs).with(keeper).init();
+    tracing_subscriber::registry().with(logs).with(keeper).with(fenced::Hidden).init();
     Ok(events)
 }
 
