@@ -25,7 +25,7 @@ use tracing::{
 use tracing_log::NormalizeEvent as _;
 use tracing_subscriber::{
     EnvFilter, Layer, Registry,
-    filter::LevelFilter,
+    filter::{FilterExt as _, LevelFilter},
     fmt::{FmtContext, FormatEvent, FormatFields, format::Writer, writer::BoxMakeWriter},
     layer,
     layer::SubscriberExt as _,
@@ -78,6 +78,7 @@ pub(crate) fn start(args: &LogArgs) -> Result<Arc<EventLog>, Failure> {
         level::read(&args.log).map_err(|error| Failure::invalid(format!("--log {error}")))?;
     let filter = filter(&level).map_err(|error| Failure::invalid(format!("--log {error}")))?;
     let (filter, handle) = reload::Layer::new(filter);
+    let filter = filter.and(fenced::Hidden);
     let (writer, is_terminal) = match &args.log_file {
         None => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
         Some(path) => {
@@ -97,8 +98,8 @@ pub(crate) fn start(args: &LogArgs) -> Result<Arc<EventLog>, Failure> {
     let level = InForce { set: Mutex::new(level), handle };
     let events = EventLog::new(format!("{:x}", SystemClock.now_micros()));
     let events = Arc::new(events.with_level(Box::new(level)));
-    let keeper = Keeper(events.clone()).with_filter(LevelFilter::INFO);
-    tracing_subscriber::registry().with(logs).with(keeper).with(fenced::Hidden).init();
+    let keeper = Keeper(events.clone()).with_filter(LevelFilter::INFO.and(fenced::Hidden));
+    tracing_subscriber::registry().with(logs).with(keeper).init();
     Ok(events)
 }
 

@@ -3,17 +3,33 @@
 //! Each move hands snapshots over, and fences their former writers. That is no fault, and must raise no alarm. If a
 //! step fails for this reason, the snapshotter logs a warning of its own.
 
+use tracing::{Metadata, subscriber::Interest};
 use tracing_log::NormalizeEvent as _;
-use tracing_subscriber::{Layer, layer::Context};
+use tracing_subscriber::{
+    filter::LevelFilter,
+    layer::{Context, Filter},
+};
 
 use super::Said;
 
-/// Drops these events for all other layers.
+/// Drops these events. It leaves levels to the filter beside it, so that disabled events still cost nothing.
 pub(super) struct Hidden;
 
-impl<S: tracing::Subscriber> Layer<S> for Hidden {
-    fn event_enabled(&self, event: &tracing::Event<'_>, _: Context<'_, S>) -> bool {
-        let is_of_slatedb = |it: tracing::Metadata<'_>| it.target().starts_with("slatedb");
+impl<S> Filter<S> for Hidden {
+    fn enabled(&self, _: &Metadata<'_>, _: &Context<'_, S>) -> bool {
+        true
+    }
+
+    fn callsite_enabled(&self, _: &'static Metadata<'static>) -> Interest {
+        Interest::always()
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::TRACE)
+    }
+
+    fn event_enabled(&self, event: &tracing::Event<'_>, _: &Context<'_, S>) -> bool {
+        let is_of_slatedb = |it: Metadata<'_>| it.target().starts_with("slatedb");
         if tracing::Level::WARN < *event.metadata().level()
             || !event.normalized_metadata().is_some_and(is_of_slatedb)
         {
@@ -30,7 +46,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use tracing_log::log::{Level, Record};
-    use tracing_subscriber::{filter::LevelFilter, layer::SubscriberExt as _};
+    use tracing_subscriber::{Layer, filter::FilterExt as _, layer::SubscriberExt as _};
 
     use super::*;
 
@@ -47,24 +63,23 @@ mod tests {
     #[test]
     fn only_what_slatedb_says_of_fenced_writers_is_hidden() {
         let texts = Arc::default();
-        let kept = Texts(Arc::clone(&texts)).with_filter(LevelFilter::INFO);
-        tracing::subscriber::with_default(
-            tracing_subscriber::registry().with(kept).with(Hidden),
-            || {
-                for (target, error) in [
-                    ("slatedb::dispatcher", "Fenced"),
-                    ("slatedb::dispatcher", "Io"),
-                    ("other", "Fenced"),
-                ] {
-                    let mut record = Record::builder();
-                    let record = record.target(target).level(Level::Error);
-                    tracing_log::format_trace(
-                        &record.args(format_args!("{target} [error={error}]")).build(),
-                    )
-                    .expect("logged");
-                }
-            },
-        );
+        let kept = Texts(Arc::clone(&texts)).with_filter(LevelFilter::INFO.and(Hidden));
+        let subscriber = tracing_subscriber::registry().with(kept);
+        assert_eq!(tracing::Subscriber::max_level_hint(&subscriber), Some(LevelFilter::INFO));
+        tracing::subscriber::with_default(subscriber, || {
+            for (target, error) in [
+                ("slatedb::dispatcher", "Fenced"),
+                ("slatedb::dispatcher", "Io"),
+                ("other", "Fenced"),
+            ] {
+                let mut record = Record::builder();
+                let record = record.target(target).level(Level::Error);
+                tracing_log::format_trace(
+                    &record.args(format_args!("{target} [error={error}]")).build(),
+                )
+                .expect("logged");
+            }
+        });
         let texts = texts.lock().expect("nobody panics with it");
         assert_eq!(*texts, ["slatedb::dispatcher [error=Io]", "other [error=Fenced]"]);
     }
