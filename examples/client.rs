@@ -2,12 +2,12 @@
 //!
 //! ```sh
 //! cargo run --release -- cluster                                          # prints its coordinator's port
-//! cargo run --release -p tako-node-core --example client -- 127.0.0.1:17400
+//! cargo run --release -p tako-client --example client -- 127.0.0.1:17400
 //! ```
 
 use std::{env, error::Error, time::Duration};
 
-use tako_node_core::client::{Client, ClientError, Condition, Put};
+use tako_client::{Client, ClientError, Condition, Put};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {

@@ -13,7 +13,7 @@ use std::{
 
 use crate::common::args;
 use bytes::Bytes;
-use tako_boxed::boxed;
+use futures::future::BoxFuture;
 use tako_flatbuf::{
     CallHead, Caller, Network, PutOutcome, Record, Request, Response, RpcError, ServeOptions,
     Service, TcpNetwork, serve,
@@ -139,55 +139,56 @@ fn damaged(record: &Record) -> Record {
 }
 
 impl Service for Replica {
-    #[boxed]
-    async fn call(
-        &self,
-        caller: &Caller,
-        head: &CallHead,
+    fn call<'a>(
+        &'a self,
+        caller: &'a Caller,
+        head: &'a CallHead,
         request: Request,
-    ) -> Result<Response, RpcError> {
-        if let Request::Hello { .. } = request {
-            self.callers.lock().expect("not poisoned").push(caller.clone());
-            let node = NodeId::new("n1");
-            return Ok(Response::Hello { cluster: None, node, incarnation: Incarnation(1) });
-        }
-        if self.fault == Fault::Silent {
-            std::future::pending::<()>().await;
-        }
-        if self.fault == Fault::Refuse {
-            return Err(RpcError::busy("not now", 10));
-        }
-        if self.fault == Fault::NoEpoch || head.epoch != EPOCH {
-            self.stale_epochs.fetch_add(1, Ordering::Relaxed);
-            return Err(RpcError::stale_epoch(EPOCH));
-        }
-        let right = |partition: PartitionId, key: &StoredKey| {
-            if key.partition(self.partitions_log2) == partition {
-                return Ok(());
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            if let Request::Hello { .. } = request {
+                self.callers.lock().expect("not poisoned").push(caller.clone());
+                let node = NodeId::new("n1");
+                return Ok(Response::Hello { cluster: None, node, incarnation: Incarnation(1) });
             }
-            Err(RpcError::new(ErrorKind::Invalid, "the key is of another partition"))
-        };
-        let (step, covered, voting) = (StepNumber(1), false, self.fault != Fault::NotVoting);
-        match request {
-            Request::Put { .. } if self.fault == Fault::WrongAnswer => {
-                Ok(Response::Get { record: None, step, covered, voting })
+            if self.fault == Fault::Silent {
+                std::future::pending::<()>().await;
             }
-            Request::Put { partition, record, repair: false, .. } => {
-                right(partition, &record.key())?;
-                let number = self.puts.fetch_add(1, Ordering::Relaxed);
-                if self.fault == Fault::Overtaken && number == 0 {
-                    while self.newest(&record.key()) < Some(record.version()) {
-                        self.taken.notified().await;
-                    }
+            if self.fault == Fault::Refuse {
+                return Err(RpcError::busy("not now", 10));
+            }
+            if self.fault == Fault::NoEpoch || head.epoch != EPOCH {
+                self.stale_epochs.fetch_add(1, Ordering::Relaxed);
+                return Err(RpcError::stale_epoch(EPOCH));
+            }
+            let right = |partition: PartitionId, key: &StoredKey| {
+                if key.partition(self.partitions_log2) == partition {
+                    return Ok(());
                 }
-                Ok(Response::Put(self.put(record)))
+                Err(RpcError::new(ErrorKind::Invalid, "the key is of another partition"))
+            };
+            let (step, covered, voting) = (StepNumber(1), false, self.fault != Fault::NotVoting);
+            match request {
+                Request::Put { .. } if self.fault == Fault::WrongAnswer => {
+                    Ok(Response::Get { record: None, step, covered, voting })
+                }
+                Request::Put { partition, record, repair: false, .. } => {
+                    right(partition, &record.key())?;
+                    let number = self.puts.fetch_add(1, Ordering::Relaxed);
+                    if self.fault == Fault::Overtaken && number == 0 {
+                        while self.newest(&record.key()) < Some(record.version()) {
+                            self.taken.notified().await;
+                        }
+                    }
+                    Ok(Response::Put(self.put(record)))
+                }
+                Request::Get { partition, key } => {
+                    right(partition, &key)?;
+                    Ok(Response::Get { record: self.get(&key), step, covered, voting })
+                }
+                _ => Err(RpcError::new(ErrorKind::Invalid, "a bench does not ask this")),
             }
-            Request::Get { partition, key } => {
-                right(partition, &key)?;
-                Ok(Response::Get { record: self.get(&key), step, covered, voting })
-            }
-            _ => Err(RpcError::new(ErrorKind::Invalid, "a bench does not ask this")),
-        }
+        })
     }
 }
 

@@ -9,24 +9,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tako_boxed::boxed;
 use tako_budget::Budget;
 use tako_flatbuf::{
     CallHead, Caller, GossipState, NodeState, PartitionGossip, Request, RequestClass, Response,
     RpcError, Service,
 };
+use tako_quorum::traced;
 use tako_telemetry::telling;
 use tako_types::{ErrorKind, NodeId, PartitionId, limits::CATCH_UP_MAX, limits::REQUEST_DEADLINE};
 use tokio::sync::Notify;
 
 use crate::{
     healing::Healer,
+    local::LocalNode,
     peer_memory,
     replica::Replica,
     replica_client::ReplicaClient,
-    replication::{Change, QuorumClient, RequestError},
+    replication::{Change, QuorumClient, RequestError, Rounds},
     snapshotter::Snapshotter,
-    traced,
 };
 
 /// Runs requests on segments that other processes send to this node.
@@ -78,7 +78,8 @@ impl Dispatcher {
     ) -> Arc<Self> {
         let this = Self { replica, quorum_client, snapshotter, healer, look, segments };
         let this = Arc::new(this);
-        this.replica_client().attach(this.replica.clone(), Arc::downgrade(&this));
+        let (replica, dispatcher) = (this.replica.clone(), Arc::downgrade(&this));
+        this.replica_client().attach(LocalNode { replica, dispatcher });
         this
     }
 
@@ -110,9 +111,8 @@ impl Dispatcher {
     ///
     /// # Errors
     /// [`RpcError`]; its kind says how the caller should react.
-    #[boxed]
-    pub async fn handle(&self, request: Request) -> Result<Response, RpcError> {
-        self.answer(None, request).await
+    pub fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response, RpcError>> {
+        Box::pin(async move { self.answer(None, request).await })
     }
 
     async fn answer(&self, epoch: Option<u64>, request: Request) -> Result<Response, RpcError> {
@@ -156,9 +156,9 @@ impl Dispatcher {
         if self.replica.state() != NodeState::Serving {
             return Err(RpcError::nothing_done(format!("{} does not serve now", engine.node())));
         }
-        // Boxed, because otherwise the future of every call would be as large. The caller's
-        // deadline ends earlier.
-        let changed = Box::pin(self.quorum_client.change_here(&change, REQUEST_DEADLINE)).await;
+        // The caller's deadline ends earlier.
+        let changed =
+            self.quorum_client.run_change(&change, &mut Rounds::default(), REQUEST_DEADLINE).await;
         changed.map(Response::Change).map_err(RequestError::of_change)
     }
 
@@ -216,45 +216,46 @@ impl Service for Dispatcher {
         self.replica.engine().budget().clone()
     }
 
-    #[boxed]
-    async fn call(
-        &self,
-        caller: &Caller,
-        head: &CallHead,
+    fn call<'a>(
+        &'a self,
+        caller: &'a Caller,
+        head: &'a CallHead,
         request: Request,
-    ) -> Result<Response, RpcError> {
-        let own = self.replica_client().config.epoch().number;
-        let class = request.class();
-        if class != RequestClass::Client {
-            if let Request::Gossip(state) = &request {
-                self.replica.note_proxy(caller, state);
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            let own = self.replica_client().config.epoch().number;
+            let class = request.class();
+            if class != RequestClass::Client {
+                if let Request::Gossip(state) = &request {
+                    self.replica.note_proxy(caller, state);
+                }
+                if head.epoch > own {
+                    // This call need not wait, but the newer configuration should be fetched at once.
+                    self.look.notify_one();
+                }
+                if class != RequestClass::Background {
+                    let _share = peer_memory::share_of(self.replica.engine().budget(), &request)?;
+                    let span = traced::answer(head, &request);
+                    return telling(span, self.handle(request), traced::tell).await;
+                }
+                let upkeep = self.replica.engine().snapshots().upkeep().clone();
+                let this = self.clone();
+                let answer = upkeep.run(async move { this.handle(request).await }).await;
+                return answer.unwrap_or_else(|ended| {
+                    Err(RpcError::new(ErrorKind::Unavailable, ended.to_string()))
+                });
+            }
+            if head.epoch < own {
+                return Err(RpcError::stale_epoch(own));
             }
             if head.epoch > own {
-                // This call need not wait, but the newer configuration should be fetched at once.
-                self.look.notify_one();
+                self.catch_up(&caller.node, head.epoch).await?;
             }
-            if class != RequestClass::Background {
-                let _share = peer_memory::share_of(self.replica.engine().budget(), &request)?;
-                let span = traced::answer(head, &request);
-                return telling(span, self.handle(request), traced::tell).await;
-            }
-            let upkeep = self.replica.engine().snapshots().upkeep().clone();
-            let this = self.clone();
-            let answer = upkeep.run(async move { this.handle(request).await }).await;
-            return answer.unwrap_or_else(|ended| {
-                Err(RpcError::new(ErrorKind::Unavailable, ended.to_string()))
-            });
-        }
-        if head.epoch < own {
-            return Err(RpcError::stale_epoch(own));
-        }
-        if head.epoch > own {
-            self.catch_up(&caller.node, head.epoch).await?;
-        }
-        let Some(span) = traced::answer(head, &request) else {
-            return peer_memory::answer(&self.replica, caller, head.epoch, request).await;
-        };
-        let answer = Box::pin(peer_memory::answer(&self.replica, caller, head.epoch, request));
-        telling(Some(span), answer, traced::tell).await
+            let Some(span) = traced::answer(head, &request) else {
+                return peer_memory::answer(&self.replica, caller, head.epoch, request).await;
+            };
+            let answer = Box::pin(peer_memory::answer(&self.replica, caller, head.epoch, request));
+            telling(Some(span), answer, traced::tell).await
+        })
     }
 }

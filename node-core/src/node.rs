@@ -22,7 +22,7 @@ mod warming;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use tako_boxed::rare;
+use futures::future::BoxFuture;
 use tako_flatbuf::{Listener, Network, PeerOptions, Peers, ServeOptions, serve};
 use tako_journal::{Blocking, Disk};
 use tako_snapshot::{Store, StoreError, Upkeep};
@@ -240,20 +240,23 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`], with a message for the operator.
-    pub async fn start(
+    pub fn start(
         options: NodeOptions,
         shutdown: CancellationToken,
-    ) -> Result<Arc<Self>, NodeError> {
-        let (disk, var) = (options.disk.clone(), options.var.as_path());
-        let folder = Folder::open(disk, var, &options.id, &shutdown).await?;
-        let configured = Configured::find(&options, &folder, &shutdown).await?;
-        let (data, found) = open::open(&options, &folder, &configured).await?;
-        let listener = options.network.listen(&configured.rpc_address).await.map_err(|source| {
-            NodeError::Listen { address: configured.rpc_address.clone(), source }
-        })?;
-        let node = Self::assemble(&options, folder, &configured, data);
-        node.spawn_tasks(listener, configured.watcher, found, options.accept_loss);
-        Ok(node)
+    ) -> BoxFuture<'static, Result<Arc<Self>, NodeError>> {
+        Box::pin(async move {
+            let (disk, var) = (options.disk.clone(), options.var.as_path());
+            let folder = Folder::open(disk, var, &options.id, &shutdown).await?;
+            let configured = Configured::find(&options, &folder, &shutdown).await?;
+            let (data, found) = open::open(&options, &folder, &configured).await?;
+            let listener =
+                options.network.listen(&configured.rpc_address).await.map_err(|source| {
+                    NodeError::Listen { address: configured.rpc_address.clone(), source }
+                })?;
+            let node = Self::assemble(&options, folder, &configured, data);
+            node.spawn_tasks(listener, configured.watcher, found, options.accept_loss);
+            Ok(node)
+        })
     }
 
     /// Connects the node's parts; no task runs yet.
@@ -294,7 +297,7 @@ impl Node {
         let snapshotter =
             Snapshotter::new(replica_client.clone(), engine.clone(), background.clone());
         let serving = QuorumClient::new(replica_client, clock);
-        serving.issue_below_ceiling_of(&identity);
+        serving.issue_below(identity.clone());
         let healer = Healer::new(
             serving.clone(),
             engine,
@@ -330,7 +333,6 @@ impl Node {
     }
 
     /// Answers RPC from now on, and begins to vote when the data is complete.
-    #[rare]
     fn spawn_tasks(
         self: &Arc<Self>,
         listener: Box<dyn Listener>,
@@ -459,12 +461,4 @@ impl Node {
     pub fn data_folder(&self) -> &std::path::Path {
         self.folder.data()
     }
-}
-
-/// Derives the origin that identifies one run of one process in its versions.
-pub(crate) fn origin_of(id: &NodeId, now_micros: u64, seed: u64) -> u64 {
-    let mut bytes = id.as_str().as_bytes().to_vec();
-    bytes.extend_from_slice(&now_micros.to_be_bytes());
-    bytes.extend_from_slice(&seed.to_be_bytes());
-    xxhash_rust::xxh3::xxh3_64(&bytes)
 }

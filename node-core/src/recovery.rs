@@ -15,7 +15,6 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
-use tako_boxed::boxed;
 use tako_flatbuf::{NodeState, Record, Request, Response, RpcError};
 use tako_types::{
     ErrorKind, Incarnation, Lsn, NodeId, PartitionId, StepNumber, StoredKey, Version,
@@ -136,7 +135,6 @@ pub(crate) async fn open_view(engine: &Arc<Engine>, p: PartitionId) -> Option<Lo
 /// are recorded in the identity along the way.
 ///
 /// `accept_loss`: the operator allows the node to continue without unreachable replicas.
-#[boxed]
 pub async fn refill(
     replica_client: &Arc<ReplicaClient>,
     replica: &Arc<Replica>,

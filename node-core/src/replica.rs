@@ -17,10 +17,9 @@ use parking_lot::Mutex;
 use tako_flatbuf::{
     AuditAnswer, NodeState, Request, Response, RpcError, StatAnswer, StepAnnouncement,
 };
+use tako_quorum::local::PutOptions;
 use tako_snapshot::{Checkpoint, Meta};
 use tako_types::{ErrorKind, PartitionId, StoredKey};
-
-pub(crate) use self::write::PutOptions;
 
 use crate::{
     configuration::ConfigCell,

@@ -14,7 +14,7 @@ use crate::common::{
     key, one_bucket, write,
 };
 use futures::FutureExt;
-use tako_boxed::boxed;
+use futures::future::BoxFuture;
 use tako_flatbuf::{
     CallHead, Caller, GossipState, Network, NodeState, PutOutcome, Request, Response, RpcError,
     ServeOptions, Service, serve,
@@ -48,26 +48,32 @@ struct Script {
 }
 
 impl Service for Script {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        let record = match request {
-            Request::Put { record, .. } => record,
-            Request::Hello { .. } => {
-                let (node, incarnation) = (self.node.clone(), Incarnation(1));
-                return Ok(Response::Hello { cluster: Some(ClusterId(7)), node, incarnation });
-            }
-            _ => return Err(RpcError::unavailable("not in the script")),
-        };
-        if self.first.swap(false, Ordering::AcqRel) {
-            let Some(replica_client) = &self.replica_client else {
-                return std::future::pending().await;
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            let record = match request {
+                Request::Put { record, .. } => record,
+                Request::Hello { .. } => {
+                    let (node, incarnation) = (self.node.clone(), Incarnation(1));
+                    return Ok(Response::Hello { cluster: Some(ClusterId(7)), node, incarnation });
+                }
+                _ => return Err(RpcError::unavailable("not in the script")),
             };
-            replica_client.config.adopt(write_both()).expect("a newer one");
-            let version = Version { micros: record.version().micros + 1, origin: 1 };
-            return Ok(Response::Put(PutOutcome::Superseded { version }));
-        }
-        let (incarnation, voting, known) = (Incarnation(1), true, Vec::new());
-        Ok(Response::Put(PutOutcome::Accepted { incarnation, voting, known }))
+            if self.first.swap(false, Ordering::AcqRel) {
+                let Some(replica_client) = &self.replica_client else {
+                    return std::future::pending().await;
+                };
+                replica_client.config.adopt(write_both()).expect("a newer one");
+                let version = Version { micros: record.version().micros + 1, origin: 1 };
+                return Ok(Response::Put(PutOutcome::Superseded { version }));
+            }
+            let (incarnation, voting, known) = (Incarnation(1), true, Vec::new());
+            Ok(Response::Put(PutOutcome::Accepted { incarnation, voting, known }))
+        })
     }
 }
 
@@ -122,18 +128,24 @@ fn port(node: &NodeId) -> u16 {
 struct Informed(NodeId);
 
 impl Service for Informed {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        match request {
-            Request::Hello { .. } => {
-                let (node, incarnation) = (self.0.clone(), Incarnation(1));
-                Ok(Response::Hello { cluster: Some(ClusterId(7)), node, incarnation })
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            match request {
+                Request::Hello { .. } => {
+                    let (node, incarnation) = (self.0.clone(), Incarnation(1));
+                    Ok(Response::Hello { cluster: Some(ClusterId(7)), node, incarnation })
+                }
+                Request::Configuration { .. } => {
+                    Ok(Response::Configuration { document: Some(write_both().encode().into()) })
+                }
+                _ => Err(RpcError::unavailable("not in the script")),
             }
-            Request::Configuration { .. } => {
-                Ok(Response::Configuration { document: Some(write_both().encode().into()) })
-            }
-            _ => Err(RpcError::unavailable("not in the script")),
-        }
+        })
     }
 }
 

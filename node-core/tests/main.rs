@@ -5,7 +5,6 @@
 
 mod common;
 
-mod architecture;
 mod changes;
 mod client;
 mod cut_short;

@@ -9,8 +9,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use futures::future::BoxFuture;
 use slatedb::{BlockStats, SstIndex, SstReader, manifest::SsTableView};
-use tako_boxed::boxed;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
@@ -63,29 +63,30 @@ impl PartitionReader {
     ///
     /// # Errors
     /// [`SnapshotError::Gone`] if the files were garbage-collected; others if the store does not answer.
-    #[boxed]
-    pub async fn count_records(&self) -> Result<u64, SnapshotError> {
-        let (shared, p) = (&self.shared, self.partition);
-        let manifest = self.db()?.manifest();
-        let tables = SstReader::new(shared.db_path(p), shared.object_store(), None, None);
-        let (mut records, mut bytes) = (0, 0);
-        let mut named = HashSet::new();
-        for view in manifest.all_sst_views() {
-            let id = u128::from(view.sst.id.value());
-            named.insert(id);
-            let count = match shared.count_table(p, &tables, view).await {
-                Ok(count) => count,
-                Err(SnapshotError::Gone) => continue,
-                Err(error) => return Err(error),
-            };
-            records += count.records;
-            bytes += view.estimate_size();
-        }
-        shared.counted.lock().retain(|(of, id), _| *of != p || named.contains(id));
-        if bytes == 0 {
-            return if self.table_bytes == 0 { Ok(0) } else { Err(SnapshotError::Gone) };
-        }
-        Ok((records as f64 * self.table_bytes as f64 / bytes as f64).round() as u64)
+    pub fn count_records(&self) -> BoxFuture<'_, Result<u64, SnapshotError>> {
+        Box::pin(async move {
+            let (shared, p) = (&self.shared, self.partition);
+            let manifest = self.db()?.manifest();
+            let tables = SstReader::new(shared.db_path(p), shared.object_store(), None, None);
+            let (mut records, mut bytes) = (0, 0);
+            let mut named = HashSet::new();
+            for view in manifest.all_sst_views() {
+                let id = u128::from(view.sst.id.value());
+                named.insert(id);
+                let count = match shared.count_table(p, &tables, view).await {
+                    Ok(count) => count,
+                    Err(SnapshotError::Gone) => continue,
+                    Err(error) => return Err(error),
+                };
+                records += count.records;
+                bytes += view.estimate_size();
+            }
+            shared.counted.lock().retain(|(of, id), _| *of != p || named.contains(id));
+            if bytes == 0 {
+                return if self.table_bytes == 0 { Ok(0) } else { Err(SnapshotError::Gone) };
+            }
+            Ok((records as f64 * self.table_bytes as f64 / bytes as f64).round() as u64)
+        })
     }
 }
 

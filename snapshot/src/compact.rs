@@ -23,7 +23,6 @@ use slatedb::{
     config::CompactorOptions,
 };
 use tako_budget::{Share, Stage};
-use tako_slatedb_control as control;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -179,7 +178,7 @@ pub(crate) async fn run(
         .build();
     let deadline = shared.options.maintain_deadline;
     let outcome = tokio::select! {
-        ended = control::run_compactor(&compactor) => match ended {
+        ended = Box::pin(compactor.run()) => match ended {
             Ok(()) => Ok(false),
             Err(error) => Err(error.into()),
         },
@@ -188,7 +187,7 @@ pub(crate) async fn run(
         () = tokio::time::sleep(deadline) => Err(SnapshotError::Deadline(deadline)),
     };
     if let Err(error) =
-        bounded(STORE_DEADLINE, async { Ok(control::stop_compactor(&compactor).await?) }).await
+        bounded(STORE_DEADLINE, async { Ok(Box::pin(compactor.stop()).await?) }).await
     {
         // A fenced or failed compactor has already stopped.
         tracing::debug!(%partition, %error, "compactor did not stop cleanly");

@@ -15,7 +15,6 @@ use std::{sync::Arc, time::Duration};
 
 use slatedb::{Db, GarbageCollectorBuilder, VersionedManifest};
 use slatedb_common::clock::SystemClock as _;
-use tako_slatedb_control as control;
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -289,7 +288,7 @@ async fn run_collection(
     if let Some(checkpoint) = lease_again {
         let admin = shared.admin(partition);
         let leased = bounded(STORE_DEADLINE, async {
-            Ok(control::refresh_checkpoint(&admin, checkpoint, shared.options.lease).await?)
+            Ok(admin.refresh_checkpoint(checkpoint, Some(shared.options.lease)).await?)
         });
         if let Err(error) = leased.await {
             warn!(%partition, %error, "snapshot was not collected: renewing a lease failed");
@@ -302,7 +301,8 @@ async fn run_collection(
         .with_options(settings::collector(shared.store.overwrites_conditionally()))
         .with_system_clock(StoreClock::new(shared.wall.clone()));
     let deadline = shared.options.maintain_deadline;
-    let run = tokio::time::timeout(deadline, control::collect_garbage(collector));
+    let collector = collector.build();
+    let run = tokio::time::timeout(deadline, Box::pin(collector.run_gc_once()));
     match stop.run_until_cancelled(run).await {
         Some(Ok(())) if watched.counts().failures == 0 => {
             shared.collected_at.lock().insert(partition, shared.wall.now_micros());

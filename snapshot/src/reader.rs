@@ -10,13 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use slatedb::{
     DbIterator, DbReader,
     config::{ReadOptions, ScanOptions},
 };
-use tako_boxed::boxed;
 use tako_budget::Share;
-use tako_slatedb_control as control;
 use tako_types::{PartitionId, RecordStat, limits::STORE_DEADLINE};
 
 use crate::{
@@ -133,23 +132,24 @@ impl PartitionReader {
     ///
     /// # Errors
     /// As [`Self::get`].
-    #[boxed]
-    pub async fn get_counted(
-        &self,
-        key: &Bytes,
-        share: &mut Share,
-    ) -> Result<Option<Bytes>, SnapshotError> {
-        let db = self.db()?;
-        bounded(STORE_DEADLINE, async {
-            if let Some(tables) = &self.tables {
-                match tables.get(&self.shared, db, key, share).await {
-                    Ok(found) => return Ok(found),
-                    Err(error) => tracing::debug!(%error, "SlateDB is asked for a record"),
+    pub fn get_counted<'a>(
+        &'a self,
+        key: &'a Bytes,
+        share: &'a mut Share,
+    ) -> BoxFuture<'a, Result<Option<Bytes>, SnapshotError>> {
+        Box::pin(async move {
+            let db = self.db()?;
+            bounded(STORE_DEADLINE, async {
+                if let Some(tables) = &self.tables {
+                    match tables.get(&self.shared, db, key, share).await {
+                        Ok(found) => return Ok(found),
+                        Err(error) => tracing::debug!(%error, "SlateDB is asked for a record"),
+                    }
                 }
-            }
-            Ok(Box::pin(db.get_with_options(key, &ReadOptions::default())).await?)
+                Ok(Box::pin(db.get_with_options(key, &ReadOptions::default())).await?)
+            })
+            .await
         })
-        .await
     }
 
     /// [`Self::get`], if that needs neither the store nor the disk. The inner `None` means that there is no record.
@@ -178,25 +178,28 @@ impl PartitionReader {
         self.scan_within(records_within(&range), limit).await
     }
 
-    #[boxed]
-    async fn scan_within(
+    fn scan_within(
         &self,
         bounds: Option<(Bound<Bytes>, Bound<Bytes>)>,
         limit: usize,
-    ) -> Result<ScanPage, SnapshotError> {
-        let options = ScanOptions {
-            read_ahead_bytes: SCAN_READ_BYTES,
-            cache_blocks: false,
-            ..ScanOptions::default()
-        };
-        let db = self.db()?;
-        bounded(STORE_DEADLINE, async {
-            match bounds {
-                Some(bounds) => page(db.scan_with_options(bounds, &options).await?, limit).await,
-                None => Ok(ScanPage::default()),
-            }
+    ) -> BoxFuture<'_, Result<ScanPage, SnapshotError>> {
+        Box::pin(async move {
+            let options = ScanOptions {
+                read_ahead_bytes: SCAN_READ_BYTES,
+                cache_blocks: false,
+                ..ScanOptions::default()
+            };
+            let db = self.db()?;
+            bounded(STORE_DEADLINE, async {
+                match bounds {
+                    Some(bounds) => {
+                        page(db.scan_with_options(bounds, &options).await?, limit).await
+                    }
+                    None => Ok(ScanPage::default()),
+                }
+            })
+            .await
         })
-        .await
     }
 
     /// The entries in a range of client keys, in order: at most `limit`, and at most about 8 MiB of keys.
@@ -205,12 +208,17 @@ impl PartitionReader {
     ///
     /// # Errors
     /// As [`Self::get`]; `Corrupt` if a listing row cannot be decoded.
-    #[boxed]
-    pub async fn list(&self, range: &ListRange, limit: usize) -> Result<ListPage, SnapshotError> {
-        let Some(rows) = range.rows() else { return Ok(ListPage::default()) };
-        let (rows, more) = self.listing_rows(rows, limit).await?;
-        let rows = rows.into_iter().map(|(row, stat)| (client_key(&row), stat)).collect();
-        Ok(ListPage { rows, more })
+    pub fn list<'a>(
+        &'a self,
+        range: &'a ListRange,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<ListPage, SnapshotError>> {
+        Box::pin(async move {
+            let Some(rows) = range.rows() else { return Ok(ListPage::default()) };
+            let (rows, more) = self.listing_rows(rows, limit).await?;
+            let rows = rows.into_iter().map(|(row, stat)| (client_key(&row), stat)).collect();
+            Ok(ListPage { rows, more })
+        })
     }
 
     /// Listing rows of all namespaces after the row `after`, or from the first one: their keys and decoded
@@ -254,11 +262,17 @@ impl PartitionReader {
     ///
     /// # Errors
     /// As [`Self::get`].
-    #[boxed]
-    pub async fn due(&self, until_micros: u64, limit: usize) -> Result<Vec<DueRow>, SnapshotError> {
-        let (start, end) = DueRow::range(until_micros);
-        let db = self.db()?;
-        bounded(STORE_DEADLINE, async { due_rows(db.scan(start..end).await?, limit).await }).await
+    pub fn due(
+        &self,
+        until_micros: u64,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<DueRow>, SnapshotError>> {
+        Box::pin(async move {
+            let (start, end) = DueRow::range(until_micros);
+            let db = self.db()?;
+            bounded(STORE_DEADLINE, async { due_rows(db.scan(start..end).await?, limit).await })
+                .await
+        })
     }
 
     /// Due rows of any time after `row`, in order; without `row`, from the first one.
@@ -278,7 +292,6 @@ impl PartitionReader {
     }
 
     /// Closes the handle. Dropping it does the same in the background.
-    #[boxed]
     pub async fn close(mut self) {
         if let Some(db) = self.db.take() {
             close(&db).await;
@@ -301,7 +314,7 @@ impl Drop for PartitionReader {
 }
 
 pub(crate) async fn close(db: &DbReader) {
-    match tokio::time::timeout(CLOSE_DEADLINE, control::close_reader(db)).await {
+    match tokio::time::timeout(CLOSE_DEADLINE, db.close()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "snapshot reader did not close cleanly"),
         Err(_) => tracing::warn!("snapshot reader did not close within {CLOSE_DEADLINE:?}"),

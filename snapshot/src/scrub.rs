@@ -12,8 +12,8 @@
 use std::{ops::Bound, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use slatedb::{DbIterator, DbReader, config::ScanOptions};
-use tako_boxed::boxed;
 use tako_budget::{Share, Stage};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
@@ -111,49 +111,51 @@ impl PartitionScan {
     /// # Errors
     /// [`SnapshotError::Gone`] if the files were garbage-collected; then call [`Self::move_to`]. [`SnapshotError::Memory`]
     /// if this node cannot scan the state. Other errors if the store does not answer. Call this again afterwards: the scan loses no row.
-    #[boxed]
-    pub async fn page(
+    pub fn page(
         &mut self,
         rows_max: usize,
         bytes_max: u64,
-    ) -> Result<ScannedPage, SnapshotError> {
-        let mut page = ScannedPage { more: true, ..ScannedPage::default() };
-        let outcome = async {
-            let _share = self.make_room().await?;
-            let filled = bounded(STORE_DEADLINE, self.fill(&mut page, rows_max, bytes_max)).await;
-            self.rows.take_if(|_| self.large_bytes.is_some());
-            filled
-        };
-        let outcome = outcome.await;
-        match outcome {
-            Ok(()) => {
-                if std::mem::take(&mut self.careful) {
-                    self.rows = None;
+    ) -> BoxFuture<'_, Result<ScannedPage, SnapshotError>> {
+        Box::pin(async move {
+            let mut page = ScannedPage { more: true, ..ScannedPage::default() };
+            let outcome = async {
+                let _share = self.make_room().await?;
+                let filled =
+                    bounded(STORE_DEADLINE, self.fill(&mut page, rows_max, bytes_max)).await;
+                self.rows.take_if(|_| self.large_bytes.is_some());
+                filled
+            };
+            let outcome = outcome.await;
+            match outcome {
+                Ok(()) => {
+                    if std::mem::take(&mut self.careful) {
+                        self.rows = None;
+                    }
+                    Ok(page)
                 }
-                Ok(page)
+                // SlateDB's iterator cannot be used after an error.
+                Err(SnapshotError::Corrupt(_)) if !self.careful => {
+                    self.rows = None;
+                    self.careful = true;
+                    Ok(page)
+                }
+                Err(SnapshotError::Corrupt(what)) => {
+                    self.rows = None;
+                    page.unreadable = Some(Unreadable { after: self.last.clone(), what });
+                    page.more = self.pass_over();
+                    Ok(page)
+                }
+                // Return the rows that were read. If the error persists, the next page reports it.
+                Err(_) if !page.rows.is_empty() => {
+                    self.let_go();
+                    Ok(page)
+                }
+                Err(error) => {
+                    self.let_go();
+                    Err(error)
+                }
             }
-            // SlateDB's iterator cannot be used after an error.
-            Err(SnapshotError::Corrupt(_)) if !self.careful => {
-                self.rows = None;
-                self.careful = true;
-                Ok(page)
-            }
-            Err(SnapshotError::Corrupt(what)) => {
-                self.rows = None;
-                page.unreadable = Some(Unreadable { after: self.last.clone(), what });
-                page.more = self.pass_over();
-                Ok(page)
-            }
-            // Return the rows that were read. If the error persists, the next page reports it.
-            Err(_) if !page.rows.is_empty() => {
-                self.let_go();
-                Ok(page)
-            }
-            Err(error) => {
-                self.let_go();
-                Err(error)
-            }
-        }
+        })
     }
 
     async fn fill(

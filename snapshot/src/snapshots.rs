@@ -16,9 +16,7 @@ use slatedb::{
     db_cache::DbCache,
 };
 use slatedb_common::clock::SystemClock as _;
-use tako_boxed::boxed;
 use tako_budget::{Budget, Share, Stage};
-use tako_slatedb_control as control;
 use tako_types::{Clock, PartitionId, limits::STORE_DEADLINE};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -156,59 +154,60 @@ impl Snapshots {
     ///
     /// # Errors
     /// [`SnapshotError::Invalid`] if the options contradict each other.
-    #[boxed]
-    pub async fn new(
+    pub fn new(
         store: Store,
         options: SnapshotOptions,
         clock: Arc<dyn Clock>,
         merge: MergeFn,
-    ) -> Result<Arc<Self>, SnapshotError> {
-        if options.partitions_log2 > tako_types::limits::PARTITIONS_MAX.ilog2() {
-            let what = format!("2^{} partitions", options.partitions_log2);
-            return Err(SnapshotError::Invalid(what));
-        }
-        if options.lease < LEASE_MIN {
-            let what = format!("a lease of less than {LEASE_MIN:?}: readers need the time");
-            return Err(SnapshotError::Invalid(what));
-        }
-        for earlier in EARLIER_CACHE {
-            if let Some((folder, _)) = &options.cache_disk {
-                let _ = std::fs::remove_dir_all(folder.join(earlier));
+    ) -> BoxFuture<'static, Result<Arc<Self>, SnapshotError>> {
+        Box::pin(async move {
+            if options.partitions_log2 > tako_types::limits::PARTITIONS_MAX.ilog2() {
+                let what = format!("2^{} partitions", options.partitions_log2);
+                return Err(SnapshotError::Invalid(what));
             }
-        }
-        let place = match (store.folder(), &options.cache_disk) {
-            (Some(folder), _) => Place::Store(folder.to_owned()),
-            (None, Some((folder, bytes))) => Place::Folder(folder.join("tables"), *bytes),
-            (None, None) => Place::None,
-        };
-        let (copies, wanted) = Copies::open(place);
-        let cache = cache::open(options.cache_memory_bytes, options.metadata_bytes);
-        let closing = CancellationToken::new();
-        let shared = Shared {
-            store,
-            options,
-            wall: clock,
-            merge_fn: merge,
-            merge: Arc::new(RecordMerge(merge)),
-            cache,
-            copies,
-            copying: closing.child_token(),
-            tables: KnownTables::default(),
-            tasks: TaskTracker::new(),
-            closing,
-            compacting: Semaphore::new(1),
-            hold: Hold::new(),
-            has_long_records: AtomicBool::new(false),
-            collecting: Semaphore::new(1),
-            collected_at: Mutex::default(),
-            counted: Mutex::default(),
-        };
-        if shared.copies.are_made() {
-            let run = shared.copies.clone().run(shared.store.object_store(), wanted);
-            let copying = shared.copying.clone().run_until_cancelled_owned(run);
-            shared.options.upkeep.spawn(&shared.tasks, copying);
-        }
-        Ok(Arc::new(Self { shared: Arc::new(shared) }))
+            if options.lease < LEASE_MIN {
+                let what = format!("a lease of less than {LEASE_MIN:?}: readers need the time");
+                return Err(SnapshotError::Invalid(what));
+            }
+            for earlier in EARLIER_CACHE {
+                if let Some((folder, _)) = &options.cache_disk {
+                    let _ = std::fs::remove_dir_all(folder.join(earlier));
+                }
+            }
+            let place = match (store.folder(), &options.cache_disk) {
+                (Some(folder), _) => Place::Store(folder.to_owned()),
+                (None, Some((folder, bytes))) => Place::Folder(folder.join("tables"), *bytes),
+                (None, None) => Place::None,
+            };
+            let (copies, wanted) = Copies::open(place);
+            let cache = cache::open(options.cache_memory_bytes, options.metadata_bytes);
+            let closing = CancellationToken::new();
+            let shared = Shared {
+                store,
+                options,
+                wall: clock,
+                merge_fn: merge,
+                merge: Arc::new(RecordMerge(merge)),
+                cache,
+                copies,
+                copying: closing.child_token(),
+                tables: KnownTables::default(),
+                tasks: TaskTracker::new(),
+                closing,
+                compacting: Semaphore::new(1),
+                hold: Hold::new(),
+                has_long_records: AtomicBool::new(false),
+                collecting: Semaphore::new(1),
+                collected_at: Mutex::default(),
+                counted: Mutex::default(),
+            };
+            if shared.copies.are_made() {
+                let run = shared.copies.clone().run(shared.store.object_store(), wanted);
+                let copying = shared.copying.clone().run_until_cancelled_owned(run);
+                shared.options.upkeep.spawn(&shared.tasks, copying);
+            }
+            Ok(Arc::new(Self { shared: Arc::new(shared) }))
+        })
     }
 
     /// Pauses compaction while `on`, for two minutes at most. Use it when urgent work needs the processor and
@@ -222,22 +221,23 @@ impl Snapshots {
     ///
     /// # Errors
     /// [`SnapshotError`]; then the call has changed nothing, except that it may have fenced the older writer.
-    #[boxed]
-    pub async fn writer(&self, partition: PartitionId) -> Result<PartitionWriter, SnapshotError> {
-        PartitionWriter::open(self.shared.clone(), partition).await
+    pub fn writer(
+        &self,
+        partition: PartitionId,
+    ) -> BoxFuture<'_, Result<PartitionWriter, SnapshotError>> {
+        Box::pin(async move { PartitionWriter::open(self.shared.clone(), partition).await })
     }
 
     /// Opens the state that was announced with `checkpoint`.
     ///
     /// # Errors
     /// [`SnapshotError::Gone`] if it was garbage-collected: ask for a newer one.
-    #[boxed]
-    pub async fn reader_at(
+    pub fn reader_at(
         &self,
         partition: PartitionId,
         checkpoint: Checkpoint,
-    ) -> Result<PartitionReader, SnapshotError> {
-        PartitionReader::open(&self.shared, partition, checkpoint).await
+    ) -> BoxFuture<'_, Result<PartitionReader, SnapshotError>> {
+        Box::pin(async move { PartitionReader::open(&self.shared, partition, checkpoint).await })
     }
 
     /// Prepares to read a whole state from the store itself, past every cache. Sends nothing yet.
@@ -251,29 +251,30 @@ impl Snapshots {
     ///
     /// # Errors
     /// [`SnapshotError`].
-    #[boxed]
-    pub async fn reader_latest(
+    pub fn reader_latest(
         &self,
         partition: PartitionId,
-    ) -> Result<Option<PartitionReader>, SnapshotError> {
-        let admin = self.shared.admin(partition);
-        let look = async {
-            let Some(latest) = control::read_manifest(&admin).await? else { return Ok(None) };
-            if !latest.initialized() || latest.all_sst_views().next().is_none() {
-                return Ok(None);
+    ) -> BoxFuture<'_, Result<Option<PartitionReader>, SnapshotError>> {
+        Box::pin(async move {
+            let admin = self.shared.admin(partition);
+            let look = async {
+                let Some(latest) = admin.read_manifest(None).await? else { return Ok(None) };
+                if !latest.initialized() || latest.all_sst_views().next().is_none() {
+                    return Ok(None);
+                }
+                if let Some(checkpoint) = self.shared.protecting(&admin, &latest).await? {
+                    return Ok(Some(checkpoint));
+                }
+                let lifetime = Some(self.shared.options.lease);
+                let options = CheckpointOptions { lifetime, ..CheckpointOptions::default() };
+                let made = admin.create_detached_checkpoint(&options).await?;
+                Ok(Some(Checkpoint { id: made.id.as_u128(), manifest: made.manifest_id }))
+            };
+            match opening(self.shared.db_path(partition), STORE_DEADLINE, look).await? {
+                Some(checkpoint) => Ok(Some(self.reader_at(partition, checkpoint).await?)),
+                None => Ok(None),
             }
-            if let Some(checkpoint) = self.shared.protecting(&admin, &latest).await? {
-                return Ok(Some(checkpoint));
-            }
-            let lifetime = Some(self.shared.options.lease);
-            let options = CheckpointOptions { lifetime, ..CheckpointOptions::default() };
-            let made = control::create_checkpoint(&admin, &options).await?;
-            Ok(Some(Checkpoint { id: made.id.as_u128(), manifest: made.manifest_id }))
-        };
-        match opening(self.shared.db_path(partition), STORE_DEADLINE, look).await? {
-            Some(checkpoint) => Ok(Some(self.reader_at(partition, checkpoint).await?)),
-            None => Ok(None),
-        }
+        })
     }
 
     /// True if tables are read on a disk of this node, and the disk has not refused a copy recently.
@@ -334,7 +335,6 @@ impl Snapshots {
 
     /// Stops maintenance, waits for handles that are being closed, and closes the cache. Close writers and
     /// readers first. Later calls fail with [`SnapshotError::Closed`].
-    #[boxed]
     pub async fn close(&self) {
         self.shared.closing.cancel();
         self.shared.tasks.close();
@@ -439,15 +439,14 @@ impl Shared {
         };
         let path = self.db_path(partition);
         let building =
-            opening(path, STORE_DEADLINE, async { Ok(control::open_reader(builder).await?) });
+            opening(path, STORE_DEADLINE, async { Ok(Box::pin(builder.build()).await?) });
         let outcome = self.options.upkeep.run(building).await?;
         match outcome {
             // SlateDB reports a collected checkpoint as damage, so look whether the checkpoint still exists.
             Err(SnapshotError::Corrupt(what)) => {
                 let admin = self.admin(partition);
                 let latest =
-                    bounded(STORE_DEADLINE, async { Ok(control::read_manifest(&admin).await?) })
-                        .await?;
+                    bounded(STORE_DEADLINE, async { Ok(admin.read_manifest(None).await?) }).await?;
                 let listed = latest.is_some_and(|manifest| {
                     manifest.checkpoints().iter().any(|known| known.id.as_u128() == checkpoint.id)
                 });

@@ -17,12 +17,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use slatedb::{
     BlockCachePolicy, CacheTarget, Db, WriteBatch,
-    config::{CheckpointOptions, CloseOptions},
+    config::{CheckpointOptions, CheckpointScope, CloseOptions},
 };
-use tako_boxed::boxed;
-use tako_slatedb_control as control;
 use tako_types::{PartitionId, RecordStat, StoredKey, Version, limits::STORE_DEADLINE};
 use tokio_util::sync::CancellationToken;
 
@@ -190,7 +189,6 @@ impl PartitionWriter {
     /// # Errors
     /// [`SnapshotError::Fenced`] if another writer took over. After any error except
     /// [`SnapshotError::Invalid`] the outcome is unknown: drop this writer and open another.
-    #[boxed]
     pub async fn step(&mut self, input: StepInput) -> Result<Committed, SnapshotError> {
         let batch = self.batch(input, false)?;
         self.commit(batch).await
@@ -206,23 +204,26 @@ impl PartitionWriter {
         self.commit(batch).await
     }
 
-    async fn commit(
+    fn commit(
         &mut self,
         (batch, meta): (WriteBatch, Meta),
-    ) -> Result<Committed, SnapshotError> {
-        let db = self.db()?;
-        let lifetime = Some(self.shared.options.lease);
-        let options = CheckpointOptions { lifetime, ..CheckpointOptions::default() };
-        self.failed.store(true, Ordering::Relaxed);
-        let made = bounded(self.shared.options.step_deadline, async {
-            Ok(control::commit(&db, batch, &options).await?)
+    ) -> BoxFuture<'_, Result<Committed, SnapshotError>> {
+        Box::pin(async move {
+            let db = self.db()?;
+            let lifetime = Some(self.shared.options.lease);
+            let options = CheckpointOptions { lifetime, ..CheckpointOptions::default() };
+            self.failed.store(true, Ordering::Relaxed);
+            let made = bounded(self.shared.options.step_deadline, async {
+                db.write(batch).await?;
+                Ok(db.create_checkpoint(CheckpointScope::All, &options).await?)
+            })
+            .await?;
+            self.failed.store(false, Ordering::Relaxed);
+            self.meta = meta.clone();
+            self.maintenance.on_step(made.id, self.shared.wall.now_micros());
+            let checkpoint = Checkpoint { id: made.id.as_u128(), manifest: made.manifest_id };
+            Ok(Committed { meta, checkpoint })
         })
-        .await?;
-        self.failed.store(false, Ordering::Relaxed);
-        self.meta = meta.clone();
-        self.maintenance.on_step(made.id, self.shared.wall.now_micros());
-        let checkpoint = Checkpoint { id: made.id.as_u128(), manifest: made.manifest_id };
-        Ok(Committed { meta, checkpoint })
     }
 
     /// Starts a compaction or a garbage collection if one is due.
@@ -236,14 +237,15 @@ impl PartitionWriter {
     ///
     /// # Errors
     /// [`SnapshotError`] if this writer can no longer be used.
-    #[boxed]
-    pub async fn maintain(&mut self) -> Result<Maintained, SnapshotError> {
-        let db = self.db()?;
-        let outcome = self.maintenance.run(&self.shared, self.partition, &db).await;
-        if outcome.is_err() {
-            self.failed.store(true, Ordering::Relaxed);
-        }
-        outcome
+    pub fn maintain(&mut self) -> BoxFuture<'_, Result<Maintained, SnapshotError>> {
+        Box::pin(async move {
+            let db = self.db()?;
+            let outcome = self.maintenance.run(&self.shared, self.partition, &db).await;
+            if outcome.is_err() {
+                self.failed.store(true, Ordering::Relaxed);
+            }
+            outcome
+        })
     }
 
     /// False if a new writer should replace this one, because its tasks do not have the priority that steps
@@ -265,7 +267,6 @@ impl PartitionWriter {
     ///
     /// # Errors
     /// [`SnapshotError`]; afterwards this writer can no longer be used.
-    #[boxed]
     pub async fn get(&self, key: &Bytes) -> Result<Option<Bytes>, SnapshotError> {
         let db = self.db()?;
         self.read(async { Ok(db.get(key).await?) }).await
@@ -275,7 +276,6 @@ impl PartitionWriter {
     ///
     /// # Errors
     /// As [`Self::get`].
-    #[boxed]
     pub async fn due(&self, until_micros: u64, limit: usize) -> Result<Vec<DueRow>, SnapshotError> {
         let (start, end) = DueRow::range(until_micros);
         let db = self.db()?;
@@ -284,7 +284,6 @@ impl PartitionWriter {
 
     /// Closes the handle: stops background work and writes nothing. Dropping the writer does the same in the
     /// background.
-    #[boxed]
     pub async fn close(mut self) {
         self.maintenance.stop();
         if let Some(db) = self.db.take() {
@@ -414,7 +413,7 @@ async fn database(
         .with_block_cache_policy(cached(shared))
         .with_db_cache(shared.cache.clone(), CACHE_ID);
     let deadline = shared.options.step_deadline;
-    let building = opening(path, deadline, async { Ok(control::open(builder).await?) });
+    let building = opening(path, deadline, async { Ok(Box::pin(builder.build()).await?) });
     shared.options.upkeep.run(building).await?
 }
 
@@ -430,7 +429,7 @@ fn cached(shared: &Shared) -> BlockCachePolicy {
 /// Closes without a flush, because rows that no step has committed must not become visible.
 async fn close(db: &Db) {
     let options = CloseOptions { flush_type: None };
-    match tokio::time::timeout(CLOSE_DEADLINE, control::close(db, options)).await {
+    match tokio::time::timeout(CLOSE_DEADLINE, db.close_with_options(options)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "snapshot writer did not close cleanly"),
         Err(_) => tracing::warn!("snapshot writer did not close within {CLOSE_DEADLINE:?}"),

@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval};
 pub use self::{records::RECORDS, scheduled::ScheduledBackups, steps::step_all};
 use crate::{
     StoreError,
-    http::{Shared, Source},
+    state::{Shared, Source},
 };
 
 /// Interval between two checks for due backups.

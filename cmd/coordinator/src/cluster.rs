@@ -16,7 +16,7 @@ use tako_node_core::{
 use tako_types::{Lineage, NodeId, config::Published};
 use tokio::time::sleep;
 
-use crate::{CoordinatorError, CoordinatorOptions, files::Files, http::Shared};
+use crate::{CoordinatorError, CoordinatorOptions, files::Files, state::Shared};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 

@@ -16,7 +16,7 @@ use std::{
 };
 
 use axum::Router;
-use tako_boxed::boxed;
+use futures::future::BoxFuture;
 use tako_flatbuf::{Listener, Network};
 use tako_journal::{Blocking, Disk, FsDisk};
 use tako_telemetry::metrics::Families;
@@ -27,9 +27,9 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     ConfigStore, CoordinatorError, NodeGroup, Nodes, automatic,
     backups::{self, Schedule},
+    document::Document,
     files::Files,
-    http::{self, Document},
-    metrics,
+    http, metrics,
     publish::{first, parse, read_at_rest},
     publisher::Publisher,
     server,
@@ -40,6 +40,8 @@ use crate::{
 pub struct CoordinatorOptions {
     /// Its id in the configuration.
     pub id: String,
+    /// The release of the program, for `GET /status`.
+    pub version: &'static str,
     /// The configuration file.
     pub config_path: PathBuf,
     /// Its data folder. Published configurations are kept below `etc/coordinator-<id>`.
@@ -84,6 +86,7 @@ impl CoordinatorOptions {
     ) -> Self {
         Self {
             id: id.into(),
+            version: env!("CARGO_PKG_VERSION"),
             config_path,
             var,
             bind: None,
@@ -121,33 +124,36 @@ impl Coordinator {
     /// # Errors
     /// [`CoordinatorError`] if it cannot start: bad file, unknown id, port in use, store
     /// unreachable. Later errors are logged and shown in `/status`.
-    #[boxed]
-    pub async fn start(options: CoordinatorOptions) -> Result<Self, CoordinatorError> {
-        let files = Files::new(&options);
-        let text = files.config().await?;
-        let config = parse(&options.config_path, &text)?;
-        // The port comes first, because a coordinator that cannot serve must not publish.
-        let listener = bind(&options, &config).await?;
-        files.make_folder().await?;
-        let found = first(&options, &files).await?;
-        let (text, config) =
-            read_at_rest(&options, &files, found.newest.as_ref(), text, config).await?;
-        let (backups, more_routes) = (options.backups.clone(), options.more_routes.clone());
-        let guard = options.guard.clone();
-        let (node_group, nodes) =
-            (options.node_group.clone(), Nodes::new(options.network.clone(), &options.id));
-        let publisher = Publisher::start(options, files, &found, &text, &config).await?;
-        let epoch = publisher.shared().document.borrow().published.epoch;
-        tracing::info!(%epoch, address = listener.address(), "coordinator ready");
-        Ok(Self {
-            listener,
-            publisher,
-            reload: Arc::default(),
-            backups,
-            more_routes,
-            guard,
-            node_group,
-            nodes,
+    pub fn start(
+        options: CoordinatorOptions,
+    ) -> BoxFuture<'static, Result<Self, CoordinatorError>> {
+        Box::pin(async move {
+            let files = Files::new(&options);
+            let text = files.config().await?;
+            let config = parse(&options.config_path, &text)?;
+            // The port comes first, because a coordinator that cannot serve must not publish.
+            let listener = bind(&options, &config).await?;
+            files.make_folder().await?;
+            let found = first(&options, &files).await?;
+            let (text, config) =
+                read_at_rest(&options, &files, found.newest.as_ref(), text, config).await?;
+            let (backups, more_routes) = (options.backups.clone(), options.more_routes.clone());
+            let guard = options.guard.clone();
+            let (node_group, nodes) =
+                (options.node_group.clone(), Nodes::new(options.network.clone(), &options.id));
+            let publisher = Publisher::start(options, files, &found, &text, &config).await?;
+            let epoch = publisher.shared().document.borrow().published.epoch;
+            tracing::info!(%epoch, address = listener.address(), "coordinator ready");
+            Ok(Self {
+                listener,
+                publisher,
+                reload: Arc::default(),
+                backups,
+                more_routes,
+                guard,
+                node_group,
+                nodes,
+            })
         })
     }
 
@@ -180,24 +186,29 @@ impl Coordinator {
         self.serve_until(pin!(shutdown)).await;
     }
 
-    #[boxed]
-    async fn serve_until(mut self, shutdown: Pin<&mut (dyn Future<Output = ()> + Send)>) {
-        let router = (self.guard)(http::router(self.publisher.shared()).merge(self.more_routes));
-        let stop = CancellationToken::new();
-        let backups = backups::run(self.backups.take(), self.publisher.shared());
-        let observing = automatic::watch::run(self.nodes, self.publisher.shared());
-        let scaling = automatic::scale::run(self.node_group, self.publisher.shared());
-        let watching = async {
-            tokio::select! {
-                () = self.publisher.watch(&self.reload) => {}
-                () = backups => {}
-                () = observing => {}
-                () = scaling => {}
-                () = shutdown => {}
-            }
-            stop.cancel();
-        };
-        tokio::join!(server::serve(self.listener, router, stop.clone()), watching);
+    fn serve_until(
+        mut self,
+        shutdown: Pin<&mut (dyn Future<Output = ()> + Send)>,
+    ) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let router =
+                (self.guard)(http::router(self.publisher.shared()).merge(self.more_routes));
+            let stop = CancellationToken::new();
+            let backups = backups::run(self.backups.take(), self.publisher.shared());
+            let observing = automatic::tasks::watch_nodes(self.nodes, self.publisher.shared());
+            let scaling = automatic::tasks::follow_load(self.node_group, self.publisher.shared());
+            let watching = async {
+                tokio::select! {
+                    () = self.publisher.watch(&self.reload) => {}
+                    () = backups => {}
+                    () = observing => {}
+                    () = scaling => {}
+                    () = shutdown => {}
+                }
+                stop.cancel();
+            };
+            tokio::join!(server::serve(self.listener, router, stop.clone()), watching);
+        })
     }
 }
 

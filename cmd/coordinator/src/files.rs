@@ -16,8 +16,8 @@ use tako_node_core::configuration::config_store;
 use tako_types::{Lineage, config::Published, limits::CONFIGURATION_BYTES_MAX, text_of};
 
 use crate::{
-    CoordinatorError, CoordinatorOptions, config_update::MARK, file_authority::FileAuthority,
-    http::Document, publish::into_document,
+    CoordinatorError, CoordinatorOptions, config_update::MARK, document::Document,
+    file_authority::FileAuthority, publish::into_document,
 };
 
 const MANDATE: &str = "file.json";

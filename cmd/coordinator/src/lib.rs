@@ -25,6 +25,7 @@ mod cluster;
 mod config_update;
 mod coordinator;
 mod decide;
+mod document;
 mod error;
 mod file_authority;
 mod files;
@@ -36,6 +37,7 @@ mod publish;
 mod publisher;
 mod safe;
 mod server;
+mod state;
 mod store;
 
 pub use automatic::{

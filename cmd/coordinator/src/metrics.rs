@@ -4,7 +4,7 @@
 use tako_telemetry::metrics::{Families, MetricKind};
 use tako_types::config::Published;
 
-use crate::http::{Shared, Source};
+use crate::state::{Shared, Source};
 
 /// All metrics while `document` is in force.
 pub(crate) fn families(shared: &Shared, document: &Published) -> Families {

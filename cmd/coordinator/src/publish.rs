@@ -15,9 +15,9 @@ use tokio::time::sleep;
 use crate::{
     CoordinatorError, CoordinatorOptions, Created, cluster,
     decide::{Decision, Numbering, decide},
+    document::Document,
     file_authority::FileAuthority,
     files::Files,
-    http::Document,
 };
 
 /// Number of attempts to publish, each with a higher number, if other coordinators use the numbers.

@@ -39,11 +39,12 @@ use crate::{
     cluster,
     config_update::{ConfigUpdate, MARK, Refusal, WAITING_MAX},
     decide::{Decision, Numbering, decide},
+    document::Document,
     file_authority::FileAuthority,
     files::Files,
-    http::{Document, Shared, Source},
     migration::{idle::IdleSteps, standings::Nodes},
     publish::{Found, Only, Wanted, into_document, lay_out, parse, publish, warn},
+    state::{Shared, Source},
 };
 
 /// Interval between two requests for the nodes' status during a migration.
@@ -166,6 +167,7 @@ impl Publisher {
         let (order, orders) = mpsc::channel(WAITING_MAX);
         let shared = Shared {
             id: options.id.as_str().into(),
+            version: options.version,
             document: receiver,
             troubles: Arc::default(),
             progress: Arc::default(),

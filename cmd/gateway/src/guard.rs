@@ -26,7 +26,6 @@ use axum::{
 };
 use futures::future::{Either, MapOk, TryFutureExt as _};
 use hyper::{body::Incoming, service::Service};
-use tako_boxed::rare;
 use tako_node_core::configuration::ConfigCell;
 use tako_types::ClusterId;
 
@@ -140,7 +139,6 @@ impl Guard {
     }
 }
 
-#[rare]
 fn unknown_host(host: &HeaderValue) -> Problem {
     let host = String::from_utf8_lossy(host.as_bytes());
     let name = without_port(&host);
@@ -182,7 +180,6 @@ where
 }
 
 /// Puts the guard before the routes of a port that takes no tokens, and that this crate does not serve.
-#[rare]
 pub fn guarded(routes: Router, hosts: Hosts) -> Router {
     let guard =
         Arc::new(Guard { hosts, needs_token: false, has_segment_hosts: false, config: None });

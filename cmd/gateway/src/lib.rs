@@ -37,7 +37,7 @@ pub use events::{EVENTS_MAX, Event, EventLog, EventPage, LogLevel};
 pub use failed_writes::FailedWrites;
 pub use guard::{CLUSTER_HEADER, Hosts, guarded};
 pub use http::{event_routes, metrics};
-pub use memcached::{serve_memcached, serve_memcached_on_threads};
+pub use memcached::{listen_for_memcached, serve_memcached, serve_memcached_on_threads};
 pub use server::serve;
 pub use trough::{TroughListeners, serve_trough};
 #[cfg(any(test, feature = "testing"))]
@@ -46,6 +46,8 @@ pub use {http::fuzz, memcached::fuzz as memcached_fuzz};
 /// Limits and settings of one gateway.
 #[derive(Debug, Clone)]
 pub struct GatewayOptions {
+    /// The release of the program, for `GET /cluster`.
+    pub version: &'static str,
     /// Largest number of client connections. More clients wait to be accepted.
     pub connections_max: usize,
     /// Folder for large values that wait for memory or for a slow client.
@@ -76,6 +78,7 @@ pub struct GatewayOptions {
 impl Default for GatewayOptions {
     fn default() -> Self {
         Self {
+            version: env!("CARGO_PKG_VERSION"),
             connections_max: 16_384,
             spool: std::env::temp_dir(),
             body_stall: std::time::Duration::from_secs(20),

@@ -5,12 +5,12 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::Router;
+use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
-use tako_boxed::boxed;
 use tako_flatbuf::{BoxStream, Listener};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -37,45 +37,46 @@ pub async fn serve(
 }
 
 /// Serves these routes behind their guard and within the gateway's limits, until the shutdown.
-#[boxed]
-pub(crate) async fn serve_routes(
+pub(crate) fn serve_routes<'a>(
     listener: Box<dyn Listener>,
-    gateway: &Gateway,
+    gateway: &'a Gateway,
     port: (Guard, Router),
-    shutdown: &CancellationToken,
-) {
-    let GatewayOptions { connections_max, body_stall, head_timeout, .. } = gateway.options;
-    let (guard, routes, scheme) = (Arc::new(port.0), port.1, gateway.scheme());
-    accept(listener, connections_max, shutdown, |stream| {
-        let routes = Guarded(guard.clone(), TowerToHyperService::new(routes.clone()));
-        let service = http::Traced { routes, scheme };
-        let mut builder = http1::Builder::new();
-        builder
-            .timer(TokioTimer::new())
-            .header_read_timeout(head_timeout)
-            .max_header_size(HEAD_BYTES_MAX)
-            .max_buf_size(HEAD_BYTES_MAX)
-            // A client that closes its side is gone, so its request is cancelled.
-            .half_close(false);
-        let stream = PipelineStream::new(ClientStream::new(stream, body_stall));
-        // A token of its own, because each wait locks the token.
-        let shutdown = shutdown.child_token();
-        let io = TokioIo::new(stream.clone());
-        let serve = async move {
-            let connection = builder.serve_connection(io, service);
-            tokio::pin!(connection);
-            tokio::select! {
-                // An error of the connection needs no handling: the client has seen it.
-                _ = connection.as_mut() => {}
-                () = shutdown.cancelled() => {
-                    connection.as_mut().graceful_shutdown();
-                    let _ = tokio::time::timeout(FINISH, connection).await;
+    shutdown: &'a CancellationToken,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let GatewayOptions { connections_max, body_stall, head_timeout, .. } = gateway.options;
+        let (guard, routes, scheme) = (Arc::new(port.0), port.1, gateway.scheme());
+        accept(listener, connections_max, shutdown, |stream| {
+            let routes = Guarded(guard.clone(), TowerToHyperService::new(routes.clone()));
+            let service = http::Traced { routes, scheme };
+            let mut builder = http1::Builder::new();
+            builder
+                .timer(TokioTimer::new())
+                .header_read_timeout(head_timeout)
+                .max_header_size(HEAD_BYTES_MAX)
+                .max_buf_size(HEAD_BYTES_MAX)
+                // A client that closes its side is gone, so its request is cancelled.
+                .half_close(false);
+            let stream = PipelineStream::new(ClientStream::new(stream, body_stall));
+            // A token of its own, because each wait locks the token.
+            let shutdown = shutdown.child_token();
+            let io = TokioIo::new(stream.clone());
+            let serve = async move {
+                let connection = builder.serve_connection(io, service);
+                tokio::pin!(connection);
+                tokio::select! {
+                    // An error of the connection needs no handling: the client has seen it.
+                    _ = connection.as_mut() => {}
+                    () = shutdown.cancelled() => {
+                        connection.as_mut().graceful_shutdown();
+                        let _ = tokio::time::timeout(FINISH, connection).await;
+                    }
                 }
-            }
-        };
-        async move { stream.drive(Box::pin(serve)).await }
+            };
+            async move { stream.drive(Box::pin(serve)).await }
+        })
+        .await;
     })
-    .await;
 }
 
 /// Serves at most `connections_max` connections at one time, each with `connection`. After the

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::common::{Place, VALUE_LIMIT, configuration};
 use tako_flatbuf::{Network, TcpNetwork};
-use tako_gateway::{Gateway, GatewayOptions, serve_memcached_on_threads};
+use tako_gateway::{Gateway, GatewayOptions, listen_for_memcached, serve_memcached_on_threads};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -601,7 +601,7 @@ async fn each_set_of_many_at_once_gets_its_own_result() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_keeps_its_order_and_its_input_while_it_changes_threads() {
     let place = Place::one().await;
-    let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("a port");
+    let listener = listen_for_memcached("127.0.0.1:0").await.expect("a port");
     let mut client = Client(TcpStream::connect(listener.address()).await.expect("connected"));
     let gateway = Gateway::new(place.nodes[0].serving.clone(), GatewayOptions::default());
     let shutdown = CancellationToken::new();
@@ -624,7 +624,7 @@ async fn a_connection_keeps_its_order_and_its_input_while_it_changes_threads() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_port_on_threads_of_its_own_has_one_count_and_ends_with_its_connections() {
     let place = Place::one().await;
-    let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("a port");
+    let listener = listen_for_memcached("127.0.0.1:0").await.expect("a port");
     let address = listener.address();
     let gateway = Gateway::new(place.nodes[0].serving.clone(), GatewayOptions::default());
     let shutdown = CancellationToken::new();

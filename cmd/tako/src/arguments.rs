@@ -46,7 +46,7 @@ configuration; 6 something needed is unavailable (a port in use, the disk, the o
 
 /// A distributed key-value store that keeps its data in object storage.
 #[derive(Debug, Parser)]
-#[command(name = "tako", version, after_help = AFTER_HELP, max_term_width = 100)]
+#[command(name = "tako", version = crate::VERSION, after_help = AFTER_HELP, max_term_width = 100)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) logs: LogArgs,

@@ -98,6 +98,7 @@ impl ClientListeners {
         let configured = replicas.config.current().node(&replicas.me).map(|it| it.host.clone());
         let options = GatewayOptions {
             hosts: security.hosts(configured.into_iter().chain([self.host])),
+            version: crate::VERSION,
             events: events.clone(),
             access: security.access.clone(),
             certificates: security.certificates.clone(),

@@ -45,8 +45,14 @@ pub(crate) async fn listen(
     guard: Guard,
 ) -> Result<Box<dyn Listener>, Failure> {
     let address = tako_types::config::Address { host: host.to_owned(), port }.to_string();
-    let tcp = GuardedTcp { guard, ..GuardedTcp::default() };
-    tcp.listen(&address).await.map_err(|error| {
+    let open = async {
+        check(&address, guard).await?;
+        match what {
+            "memcached" => tako_gateway::listen_for_memcached(&address).await,
+            _ => TcpNetwork.listen(&address).await,
+        }
+    };
+    open.await.map_err(|error| {
         let text = format!("cannot listen at {address} for {what}: {error}");
         Failure::new(listen_kind(&error), text)
     })

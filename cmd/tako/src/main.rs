@@ -13,6 +13,7 @@ macro_rules! eprintln {
     ($($text:tt)*) => { $crate::command::output::tell(format_args!($($text)*)) };
 }
 
+mod allocator;
 mod arguments;
 mod client_listeners;
 mod cluster;
@@ -46,8 +47,11 @@ use crate::{
     failure::Failure,
 };
 
+/// The release and its commit, as `--version` and the status show them.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("TAKO_COMMIT"), ")");
+
 fn main() -> ExitCode {
-    tako_allocator::delay_purges();
+    allocator::delay_purges();
     if let Some(code) = sql_worker::run_if_asked() {
         return code;
     }

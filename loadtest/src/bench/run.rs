@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use tako_boxed::boxed;
+use futures::future::BoxFuture;
 use tokio::{sync::watch, task::JoinSet};
 
 use super::{
@@ -41,39 +41,39 @@ use super::{
 /// # Errors
 /// Options contradict each other, a name does not resolve, a preload was not acknowledged in full, or a
 /// peer did not start.
-#[boxed]
-pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
-    if let Some(port) = args.serve_bare_axum {
-        peer::serve(port, args.peer_workers, args.value_bytes()).await?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let (stop, stopped) = watch::channel(false);
-    let interrupted = async move {
-        if tokio::signal::ctrl_c().await.is_ok() {
-            stop.send_replace(true);
+pub fn run(args: BenchArgs) -> BoxFuture<'static, anyhow::Result<ExitCode>> {
+    Box::pin(async move {
+        if let Some(port) = args.serve_bare_axum {
+            peer::serve(port, args.peer_workers, args.value_bytes()).await?;
+            return Ok(ExitCode::SUCCESS);
         }
-        std::future::pending::<()>().await;
-    };
-    let report = tokio::select! {
-        report = measure(&args, stopped) => report?,
-        () = interrupted => bail!("interrupted"),
-    };
-    let mut stdout = std::io::stdout().lock();
-    match args.output {
-        Output::Text => write!(stdout, "{report}")?,
-        Output::Json => {
-            serde_json::to_writer_pretty(&mut stdout, &report)?;
-            writeln!(stdout)?;
+        let (stop, stopped) = watch::channel(false);
+        let interrupted = async move {
+            if tokio::signal::ctrl_c().await.is_ok() {
+                stop.send_replace(true);
+            }
+            std::future::pending::<()>().await;
+        };
+        let report = tokio::select! {
+            report = measure(&args, stopped) => report?,
+            () = interrupted => bail!("interrupted"),
+        };
+        let mut stdout = std::io::stdout().lock();
+        match args.output {
+            Output::Text => write!(stdout, "{report}")?,
+            Output::Json => {
+                serde_json::to_writer_pretty(&mut stdout, &report)?;
+                writeln!(stdout)?;
+            }
         }
-    }
-    Ok(if report.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if report.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    })
 }
 
 /// Runs the bench and returns its report. Ends early once `stop` becomes true.
 ///
 /// # Errors
 /// As [`run`].
-#[boxed]
 pub async fn measure(args: &BenchArgs, stop: watch::Receiver<bool>) -> anyhow::Result<Report> {
     let stretch = args.stretch.unwrap_or(1.0);
     let scenario = args.scenario.as_ref().map(|path| Scenario::read(path, stretch)).transpose()?;

@@ -15,10 +15,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tako_types::{ClusterId, Incarnation, Lsn, NodeId, PartitionId};
 
-use crate::{
-    Disk, Durability, IdentityError,
-    disk::{read_all, replace_file},
-};
+use crate::{Disk, Durability, IdentityError, read_all, replace_file};
 
 const FILE: &str = "identity";
 

@@ -23,8 +23,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     Disk, DiskFile,
-    disk::write_all_at,
     files::{Freed, path_of},
+    write_all_at,
 };
 
 /// Ending of the names of files without data. Such files are removed at the start.
@@ -537,7 +537,7 @@ mod tests {
             assert_eq!(keeper.turn(&mut keeper.state.lock()), Turn::Nothing);
             disk.rename(&blank.path, &path_of(dir, file)).expect("it is there");
             keeper.on_named();
-            let read = crate::disk::read_all(disk.as_ref(), &path_of(dir, file)).expect("there");
+            let read = crate::read_all(disk.as_ref(), &path_of(dir, file)).expect("there");
             assert!(read.starts_with(b"header"), "file {file} is not the one that was taken");
             // The second round takes a prepared spare, not one made on request.
             assert_eq!(keeper.turn(&mut keeper.state.lock()), Turn::Done);

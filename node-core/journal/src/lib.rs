@@ -8,15 +8,11 @@
 //! Invariant: an entry is durable before the sink gets it or its appender is answered, and no LSN
 //! is used twice. Byte layout and rules: docs/formats/journal.md.
 //!
-//! Calls: tako-types. Called by: the engine. The meaning of payloads is unknown here.
+//! Calls: tako-types, tako-disk. Called by: the engine. The meaning of payloads is unknown here.
 
-mod blocking;
 mod check;
-mod disk;
 mod entry;
 mod error;
-#[cfg(any(test, feature = "testing"))]
-pub mod fault;
 mod files;
 mod format;
 #[cfg(any(test, feature = "testing"))]
@@ -30,8 +26,6 @@ mod probe;
 mod recover;
 mod writer;
 
-pub use blocking::{Blocking, Pace};
-pub use disk::{Disk, DiskFile, FsDisk, read_all, read_up_to, replace_file, write_all_at};
 pub use entry::{Decoded, Durable, Entry, EntryKind, Location, Sink};
 pub use error::{IdentityError, JournalError};
 pub use identity::{Adopted, Identity};
@@ -39,5 +33,10 @@ pub use journal::{Journal, JournalOptions};
 pub use lock::{DirLock, lock_dir};
 pub use probe::NoRoom;
 pub use recover::{Damage, Recovered};
+#[cfg(any(test, feature = "testing"))]
+pub use tako_disk::fault;
+pub use tako_disk::{
+    Blocking, Disk, DiskFile, FsDisk, Pace, read_all, read_up_to, replace_file, write_all_at,
+};
 pub use tako_types::config::Durability;
 pub use writer::{Pending, Writer};

@@ -16,7 +16,6 @@ use tako_types::Lsn;
 
 use crate::{
     DiskFile, Durable, Entry, JournalError, Location, Sink,
-    disk::write_all_at,
     files::{number_of, path_of},
     format::{
         ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, FileHeader, GROUP_HEADER_BYTES, GroupKind,
@@ -24,6 +23,7 @@ use crate::{
     },
     keeper::TEMPORARY,
     parse::{Parsed, parse},
+    write_all_at,
     writer::{Current, Shared, begin_file},
 };
 

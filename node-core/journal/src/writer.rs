@@ -20,13 +20,13 @@ use tokio::sync::{SetOnce, oneshot};
 
 use crate::{
     Disk, DiskFile, Durability, Durable, Entry, JournalError, JournalOptions, Location, Sink,
-    disk::write_all_at,
     files::{Files, path_of},
     format::{
         ALIGN, ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, FileHeader, GROUP_BODY_BYTES_MAX,
         GROUP_HEADER_BYTES, GroupHeader, GroupKind, entry_bytes, group_bytes, put_entry,
     },
     keeper::{KeepError, Keeper, is_full},
+    write_all_at,
 };
 
 /// Room at the end of a file for the seal and for empty groups that record the oldest needed file.

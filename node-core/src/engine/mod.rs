@@ -45,12 +45,12 @@ pub use tail::{PartitionStatus, TailPage};
 use tako_budget::Budget;
 use tako_flatbuf::RecordError;
 use tako_journal::{Disk, Journal, JournalError, JournalOptions, Recovered};
+pub(crate) use tako_quorum::local::Taken;
+pub use tako_quorum::local::Vote;
 use tako_snapshot::{SnapshotError, Snapshots};
 use tako_types::{
     ErrorKind, HybridClock, Incarnation, Lsn, NodeId, PartitionId, StepNumber, Version,
 };
-pub use vote::Vote;
-pub(crate) use write::Taken;
 pub use write::{Accepted, Intent};
 
 use self::{memtable::Memtable, partition::Partition, throttle::WriteThrottle};

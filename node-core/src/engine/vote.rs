@@ -8,6 +8,7 @@ use std::sync::{Arc, atomic::Ordering};
 use tako_budget::{Share, Stage};
 use tako_flatbuf::{Record, StatAnswer, merge};
 use tako_journal::Location;
+use tako_quorum::local::Vote;
 use tako_snapshot::{PartitionReader, SnapshotError};
 use tako_telemetry::{Kind::Internal, child, within};
 use tako_types::{PartitionId, StepNumber, StoredKey};
@@ -18,17 +19,6 @@ use super::{
     partition::{Inner, Missed, View},
     tail::read_journal,
 };
-
-/// A replica's answer for a key.
-#[derive(Debug, Clone)]
-pub struct Vote {
-    /// The newest record held, tombstones and expired ones included.
-    pub record: Option<Record>,
-    /// Step of the view that was merged in.
-    pub step: StepNumber,
-    /// True if the record comes from the view alone, without any uncovered entry.
-    pub covered: bool,
-}
 
 impl Engine {
     /// The node's whole vote for a key.

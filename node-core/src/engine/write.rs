@@ -22,6 +22,7 @@ use std::{
 
 use tako_flatbuf::Record;
 use tako_journal::{Decoded, Entry, EntryKind};
+use tako_quorum::local::Taken;
 use tako_telemetry::{Kind::Internal, child, within};
 use tako_types::{PartitionId, StoredKey, Version, limits::ACCEPT_WAIT};
 use tokio::time::{Instant, timeout};
@@ -45,17 +46,6 @@ pub enum Accepted {
     Changed(Version),
     /// A promise forbids the write; its version must be above this one.
     Promised(Version),
-}
-
-/// The result of one write of [`Engine::put_all`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Taken {
-    /// The write was left out, because it would wait, lose, or not count as a vote.
-    No,
-    /// The record is durable, and this counts as a vote.
-    Yes,
-    /// The journal may have the record, but this does not count as a vote.
-    Perhaps,
 }
 
 /// The reason for which a record is sent.

@@ -5,7 +5,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tako_boxed::rare;
 use tako_snapshot::Store;
 use tako_types::{
     ClusterId, NodeId,
@@ -15,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{NodeError, NodeOptions, OWN_PLACE_EVERY, folder::Folder, home, rival, root};
 use crate::configuration::{
-    AdoptError, ConfigCell, ConfigSource, ConfigWatcher, Foreign, fetch_store, newest_kept,
-    store_settings,
+    AdoptError, ConfigCell, ConfigSource, ConfigWatcher, Foreign, fetch_store, first_of_node,
+    newest_kept, store_settings,
 };
 
 /// The nodes that a slow move adds begin over this time. Each of them connects to all others, and asks the store.
@@ -89,7 +88,9 @@ async fn newest(
         // An older release kept it.
         Some(kept) if kept.cluster.is_none() => kept.of_cluster(own.map(Into::into)),
         Some(kept) => kept,
-        None => watcher.first(options.store.as_ref(), shutdown).await?.ok_or(NodeError::Stopped)?,
+        None => first_of_node(watcher, options.store.as_ref(), shutdown)
+            .await?
+            .ok_or(NodeError::Stopped)?,
     };
     let (disk, etc) = (|| options.disk.clone(), || Some(folder.etc().to_owned()));
     let offered = watcher.at_start(&first).await;
@@ -183,7 +184,6 @@ fn unknown(node: &NodeId, current: &Published) -> NodeError {
 }
 
 /// Opens the store given by the command line, the configuration or the default.
-#[rare]
 pub(super) fn open_store(
     options: &NodeOptions,
     data: &Folder,

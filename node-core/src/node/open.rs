@@ -8,11 +8,12 @@ use std::sync::Arc;
 use tako_budget::Budget;
 use tako_flatbuf::merge_encoded;
 use tako_journal::{Identity, JournalOptions, Recovered};
+use tako_quorum::replication::origin_of;
 use tako_snapshot::{SnapshotOptions, Snapshots};
 use tako_types::{HybridClock, Lsn};
 
 use super::{
-    JOURNAL_QUEUE_BYTES, NodeError, NodeOptions, configure::Configured, folder::Folder, origin_of,
+    JOURNAL_QUEUE_BYTES, NodeError, NodeOptions, configure::Configured, folder::Folder,
     startup::FoundAtStart,
 };
 use crate::{

@@ -10,7 +10,6 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use tako_boxed::rare;
 use tako_flatbuf::{Request, Response, decode_hot_keys, encode_hot_keys};
 use tako_journal::{read_up_to, replace_file};
 use tako_types::{
@@ -41,7 +40,6 @@ const FREE_BYTES_MIN: usize = 1 << 20;
 
 impl Node {
     /// Warms each partition that comes to this node, and saves the hot keys regularly. Never returns.
-    #[rare]
     pub(super) async fn keep_warm(self: Arc<Self>) {
         self.load_hot_keys().await;
         let engine = self.replica.engine();
@@ -75,7 +73,6 @@ impl Node {
         }
     }
 
-    #[rare]
     async fn ask_for_hot_keys(&self, partition: PartitionId) {
         let (client, current) = (self.serving.replica_client(), self.config.current());
         let may_answer = |node| client.membership.with(node, PeerStatus::is_live).unwrap_or(true);
@@ -90,7 +87,6 @@ impl Node {
     }
 
     /// Ends early at the first error, and when the record cache is full.
-    #[rare]
     async fn read_hot_keys(&self, p: PartitionId) {
         let engine = self.replica.engine();
         for keys in engine.hot_keys(p).chunks(AT_ONCE) {
@@ -114,7 +110,6 @@ impl Node {
     }
 
     /// Writes the file, unless there are no keys.
-    #[rare]
     pub(super) async fn save_hot_keys(&self, keys: &[StoredKey]) {
         if keys.is_empty() {
             return;
@@ -128,7 +123,6 @@ impl Node {
     }
 
     /// Ignores a missing or damaged file.
-    #[rare]
     async fn load_hot_keys(&self) {
         let (disk, path) = (self.folder.disk(), self.folder.data().join(FILE));
         let engine = self.replica.engine();

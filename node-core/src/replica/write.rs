@@ -13,6 +13,7 @@ use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use parking_lot::Mutex;
 use tako_flatbuf::{PrepareOutcome, PutOutcome, Record, Response, RpcError};
+use tako_quorum::local::PutOptions;
 use tako_types::{ErrorKind, Incarnation, NodeId, PartitionId, StoredKey, Version};
 use tokio::sync::Notify;
 
@@ -61,17 +62,6 @@ impl Drop for Admitted<'_> {
             self.admissions.ended.notify_waiters();
         }
     }
-}
-
-/// Options of a Put.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct PutOptions {
-    /// True for a write-back; false for a client's write.
-    pub(crate) repair: bool,
-    /// As in [`tako_flatbuf::Request::Put`].
-    pub(crate) until_micros: u64,
-    /// Digest as in [`tako_flatbuf::Request::Put`]; `None`: the caller does not ask for known data folders.
-    pub(crate) known: Option<u64>,
 }
 
 impl Replica {

@@ -5,8 +5,8 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tako_boxed::boxed;
 use tako_flatbuf::{
     CallHead, Caller, MemoryNetwork, Network, NodeState, PeerOptions, Peers, Record, RecordHead,
     Request, Response, RpcError, ServeOptions, Service, TailEntry, merge_encoded, serve,
@@ -360,17 +360,23 @@ impl Peer {
 }
 
 impl Service for Peer {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        match request {
-            Request::Hello { .. } => Ok(Response::Hello {
-                cluster: Some(CLUSTER),
-                node: self.node.clone(),
-                incarnation: self.inner.lock().incarnation,
-            }),
-            Request::Tail { after, incarnation, .. } => Ok(self.tail(after, incarnation)),
-            Request::Fetch { keys, .. } => Ok(self.fetch(&keys).await),
-            _ => Err(RpcError::new(ErrorKind::Internal, "not in the script")),
-        }
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            match request {
+                Request::Hello { .. } => Ok(Response::Hello {
+                    cluster: Some(CLUSTER),
+                    node: self.node.clone(),
+                    incarnation: self.inner.lock().incarnation,
+                }),
+                Request::Tail { after, incarnation, .. } => Ok(self.tail(after, incarnation)),
+                Request::Fetch { keys, .. } => Ok(self.fetch(&keys).await),
+                _ => Err(RpcError::new(ErrorKind::Internal, "not in the script")),
+            }
+        })
     }
 }

@@ -6,7 +6,6 @@
 use std::ops::{Add, AddAssign, Bound, Range};
 
 use bytes::Bytes;
-use tako_boxed::boxed;
 use tako_types::PartitionId;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -102,7 +101,6 @@ impl<'a> CheckedPages<'a> {
     ///
     /// # Errors
     /// [`BackupError::Damaged`] if a record differs from what was written.
-    #[boxed]
     pub(super) async fn next(&mut self) -> Result<Option<Vec<StepRow>>, BackupError> {
         let Some(range) = self.next.take() else { return Ok(None) };
         let end = range.1.clone();

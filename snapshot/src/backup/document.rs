@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, fmt};
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use tako_boxed::rare;
 use tako_types::{ClusterId, PartitionId, StepNumber, limits::PARTITIONS_MAX};
 
 use super::{BackupName, Count};
@@ -87,12 +86,10 @@ impl Underway {
         ClusterId(self.cluster.0)
     }
 
-    #[rare]
     pub(super) fn encode(&self) -> Bytes {
         text(self)
     }
 
-    #[rare]
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let read: Self = read(bytes)?;
         check_format(read.format)?;
@@ -177,7 +174,6 @@ impl fmt::Display for Hex {
 }
 
 impl Backup {
-    #[rare]
     pub(crate) fn encode(&self) -> Bytes {
         let partitions = self.partitions.iter().map(|(partition, held)| HeldForm {
             partition: partition.0,
@@ -201,7 +197,6 @@ impl Backup {
     }
 
     /// Decodes the bytes of [`Self::encode`]. The error text says what is wrong with them.
-    #[rare]
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let form: BackupForm = read(bytes)?;
         check_format(form.format)?;
@@ -238,7 +233,6 @@ impl Backup {
 }
 
 impl VerifiedCounts {
-    #[rare]
     pub(super) fn encode(&self) -> Bytes {
         let partitions = self.partitions.iter().map(|(partition, count)| CountForm {
             partition: partition.0,
@@ -253,7 +247,6 @@ impl VerifiedCounts {
         })
     }
 
-    #[rare]
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let form: CountsForm = read(bytes)?;
         check_format(form.format)?;
@@ -267,7 +260,6 @@ impl VerifiedCounts {
 }
 
 impl Origin {
-    #[rare]
     pub(crate) fn encode(&self) -> Bytes {
         text(&OriginForm {
             format: FORMAT,
@@ -278,7 +270,6 @@ impl Origin {
         })
     }
 
-    #[rare]
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let form: OriginForm = read(bytes)?;
         check_format(form.format)?;

@@ -12,7 +12,6 @@ use std::{future::Future, time::Duration};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, path::Path};
-use tako_boxed::boxed;
 use tako_types::{ClusterId, Lineage, limits::STORE_DEADLINE};
 
 use super::{Store, StoreError};
@@ -134,7 +133,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`].
-    #[boxed]
     pub async fn latest_config(&self) -> Result<Option<(u64, Bytes)>, StoreError> {
         let folder = self.path("config");
         let names = self
@@ -156,7 +154,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`].
-    #[boxed]
     pub async fn config(&self, number: u64) -> Result<Option<Bytes>, StoreError> {
         self.read(&self.config_path(number)).await
     }

@@ -20,7 +20,6 @@ use object_store::{
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tako_boxed::rare;
 use tako_types::ClusterId;
 
 use super::{
@@ -114,7 +113,6 @@ impl Store {
     /// # Errors
     /// [`StoreError::Settings`] if the settings are not valid; [`StoreError::Io`] if the folder cannot be
     /// created.
-    #[rare]
     pub fn open(settings: &StoreSettings) -> Result<Self, StoreError> {
         match Address::parse(&settings.url)? {
             Address::Folder(folder) => open_folder(&folder),
@@ -130,7 +128,6 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::open`], and [`StoreError::Settings`] if the folder does not exist.
-    #[rare]
     pub fn open_existing(settings: &StoreSettings) -> Result<Self, StoreError> {
         match Address::parse(&settings.url)? {
             Address::Folder(folder) if !folder.is_dir() => {
@@ -197,7 +194,6 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::open`].
-    #[rare]
     pub fn open_beside(&self, settings: &StoreSettings, url: &str) -> Result<Self, StoreError> {
         match (Address::parse(&settings.url)?, Address::parse(url)?) {
             (Address::S3 { bucket, .. }, Address::S3 { bucket: other, prefix })
@@ -230,7 +226,6 @@ fn shared_memory(name: &str) -> Arc<InMemory> {
     stores.entry(name.to_owned()).or_default().clone()
 }
 
-#[rare]
 fn open_s3(settings: &StoreSettings, bucket: &str, prefix: &str) -> Result<Store, StoreError> {
     // This fails only if another provider is already installed, which works as well.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -260,7 +255,6 @@ fn asks_role(settings: &StoreSettings, environment: &[(String, String)]) -> bool
 }
 
 /// Configures the client. The configuration has priority, then the environment, then defaults.
-#[rare]
 fn s3_builder(
     settings: &StoreSettings,
     bucket: &str,
@@ -318,7 +312,6 @@ struct Variable {
 }
 
 /// Checks a value that the client puts into headers and addresses. The client would panic on a wrong one.
-#[rare]
 fn checked(name: &str, key: &AmazonS3ConfigKey, value: &str) -> Result<(), StoreError> {
     use AmazonS3ConfigKey as Key;
     if !value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
@@ -358,7 +351,6 @@ fn checked(name: &str, key: &AmazonS3ConfigKey, value: &str) -> Result<(), Store
 /// Dropped are a second endpoint variable, which the client would prefer, and variables that belong to other
 /// credentials. Empty variables are ignored. White space around a value is removed, because it usually comes
 /// from the file from which the value was copied.
-#[rare]
 fn left_to_environment(
     settings: &StoreSettings,
     environment: Vec<(String, String)>,

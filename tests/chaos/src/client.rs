@@ -5,11 +5,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use fastrand::Rng;
 use tako_checkers::{Op, Operation, Outcome, Seen, Version};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    chance::Chance,
+    chance::Chance as _,
     http::{Answer, Failed, Http},
     notes::Notes,
 };
@@ -62,20 +63,20 @@ pub fn changed_names(count: usize) -> Vec<String> {
 type Known = BTreeMap<String, Option<(u64, Version)>>;
 
 /// Runs one client until `until`.
-pub async fn run(habits: Habits, notes: Notes, id: u32, mut chance: Chance, until: Instant) {
+pub async fn run(habits: Habits, notes: Notes, id: u32, mut chance: Rng, until: Instant) {
     let mut lines: Vec<Http> = habits.targets.iter().map(|target| Http::new(target)).collect();
     let mut known = Known::new();
     while Instant::now() < until {
         sleep(chance.time(Duration::ZERO, THINK)).await;
-        let at = chance.below(lines.len());
+        let at = chance.usize(..lines.len());
         if chance.yes(CHANGES)
-            && let Some(key) = chance.pick(&habits.changed).cloned()
+            && let Some(key) = chance.choice(&habits.changed).cloned()
         {
             let line = &mut lines[at];
             change(&habits, &notes, id, &mut chance, line, (&key, &mut known)).await;
             continue;
         }
-        let Some(key) = chance.pick(&habits.keys).cloned() else { return };
+        let Some(key) = chance.choice(&habits.keys).cloned() else { return };
         request(&habits, &notes, id, &mut chance, &mut lines[at], &key).await;
     }
 }
@@ -85,7 +86,7 @@ async fn change(
     habits: &Habits,
     notes: &Notes,
     client: u32,
-    chance: &mut Chance,
+    chance: &mut Rng,
     line: &mut Http,
     (key, known): (&str, &mut Known),
 ) {
@@ -154,18 +155,18 @@ async fn request(
     habits: &Habits,
     notes: &Notes,
     client: u32,
-    chance: &mut Chance,
+    chance: &mut Rng,
     line: &mut Http,
     key: &str,
 ) {
-    let level = |chance: &mut Chance, usual: usize, least: usize| match chance.below(12) {
+    let level = |chance: &mut Rng, usual: usize, least: usize| match chance.usize(..12) {
         0 => least,
         1 => habits.n,
         _ => usual,
     };
     let path = format!("/values/{key}");
     let least = if habits.w_of_one { 1 } else { 2.min(habits.n) };
-    let kind = chance.below(100);
+    let kind = chance.usize(..100);
     if kind < 50 {
         let r = level(chance, habits.r, 1);
         let query = if r == habits.r { String::new() } else { format!("?r={r}") };
@@ -184,7 +185,7 @@ async fn request(
         let value = notes.value();
         let mut text = format!("{value}:").into_bytes();
         if chance.yes(0.2) {
-            text.resize(text.len() + chance.below(PADDING_MAX), b'.');
+            text.resize(text.len() + chance.usize(..PADDING_MAX), b'.');
         }
         let ttl = chance.yes(0.1).then(|| chance.time(Duration::from_secs(1), 6 * BACK_MAX / 3));
         ("PUT", text, Some(value), ttl)

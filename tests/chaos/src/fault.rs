@@ -4,8 +4,9 @@
 use std::{fmt, time::Duration};
 
 use clap::ValueEnum;
+use fastrand::Rng;
 
-use crate::chance::Chance;
+use crate::chance::Chance as _;
 
 /// Kinds of faults, as in `--faults`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -68,16 +69,16 @@ pub struct Planned {
 /// Makes the plan for a seed: faults of these kinds on `nodes` nodes, during `load`.
 #[must_use]
 pub fn plan(seed: u64, kinds: &[Kind], nodes: usize, load: Duration) -> Vec<Planned> {
-    let mut chance = Chance::new(seed).part(0);
+    let mut chance = Rng::with_seed(seed);
     let seconds = Duration::from_secs;
     let mut at = seconds(1);
     let mut plan = Vec::new();
     while at < load {
-        let Some(kind) = chance.pick(kinds) else { break };
-        let node = chance.below(nodes);
+        let Some(kind) = chance.choice(kinds) else { break };
+        let node = chance.usize(..nodes);
         // Now and then the fault affects the proxy or the coordinator.
-        let any = if chance.yes(0.15) { nodes + chance.below(2) } else { node };
-        let other = (node + 1 + chance.below(nodes)) % (nodes + 1);
+        let any = if chance.yes(0.15) { nodes + chance.usize(..2) } else { node };
+        let other = (node + 1 + chance.usize(..nodes)) % (nodes + 1);
         let fault = match kind {
             Kind::Kill if chance.yes(0.12) => {
                 Fault::KillAll { down: chance.time(Duration::ZERO, seconds(2)) }

@@ -4,11 +4,11 @@
 use std::{collections::BTreeMap, fs, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use fastrand::Rng;
 use tako_checkers::{Dump, Options, check_all};
 use tokio::time::Instant;
 
 use crate::{
-    chance::Chance,
     client::{self, Habits},
     cluster::{Cluster, Settings, our_host},
     fault::{Kind, plan},
@@ -171,10 +171,10 @@ async fn go(
         w_of_one: !faults.contains(&Kind::Empty),
     };
     let until = Instant::now() + order.load;
-    let chance = Chance::new(order.seed);
+    let mut chance = Rng::with_seed(!order.seed);
     let clients: Vec<_> = (0..CLIENTS)
         .map(|id| {
-            let chance = chance.part(u64::from(id) + 1);
+            let chance = chance.fork();
             tokio::spawn(client::run(habits.clone(), notes.clone(), id, chance, until))
         })
         .collect();

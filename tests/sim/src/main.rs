@@ -3,8 +3,10 @@
 use std::{io::Write, process::ExitCode};
 
 use clap::Parser;
-use tako_allocator as _;
 use tako_sim::command::{SimArgs, sim};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs whole clusters under simulated faults and checks what clients saw
 #[derive(Debug, Parser)]

@@ -1,7 +1,7 @@
 //! Runs from seeds, each in a process of its own. They repeat exactly, and the checkers find nothing.
 //!
-//! `.ci/run` executes many more; here are a few of every kind. `TAKO_SIM` names a simulator that
-//! replaces the debug build. An optimized one is many times faster.
+//! A debug build needs minutes for a seed with faults. So those tests are ignored by `cargo test`, and `.ci/run`
+//! runs them with an optimized simulator, which `TAKO_SIM` names.
 
 use std::{
     env,
@@ -18,6 +18,17 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
+fn a_calm_cluster_shows_nothing_wrong() {
+    let output = simulator(&["--seeds", "1", "--scenario", "calm"]);
+    assert!(
+        output.status.success() && text(&output).contains("nothing wrong"),
+        "{}",
+        text(&output)
+    );
+}
+
+#[test]
+#[ignore = "long: .ci/run schedules"]
 fn a_few_seeds_of_every_scenario_show_nothing_wrong() {
     let output = simulator(&["--seeds", "20", "--from", "1000"]);
     let text = text(&output);
@@ -67,6 +78,7 @@ fn a_few_seeds_of_every_scenario_show_nothing_wrong() {
 }
 
 #[test]
+#[ignore = "long: .ci/run schedules"]
 fn a_seed_is_the_same_run_every_time() {
     let trace = |seed: &str| {
         let output = simulator(&["--seed", seed, "--scenario", "everything"]);
@@ -80,6 +92,7 @@ fn a_seed_is_the_same_run_every_time() {
 }
 
 #[test]
+#[ignore = "long: .ci/run schedules"]
 fn a_run_that_tells_what_happens_is_the_same_run() {
     let trace = |more: &[&str]| {
         let order = ["--child", "--seed", "9", "--scenario", "store"];
@@ -100,6 +113,7 @@ fn an_unknown_scenario_is_refused_with_those_there_are() {
 }
 
 #[test]
+#[ignore = "long: .ci/run schedules"]
 fn the_named_schedules_of_automatic_moves_show_nothing_wrong() {
     for schedule in tako_sim::elastic::schedules() {
         let output = simulator(&["--seeds", "2", "--scenario", schedule.name]);

@@ -15,6 +15,7 @@ pub(crate) mod rebase;
 pub(crate) mod report;
 pub(crate) mod roster;
 pub(crate) mod scale;
+pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
 pub(crate) mod watch;

@@ -4,7 +4,7 @@
 //! number rises if the need has lasted for [`RISE_AFTER`], and falls if it was lower for a whole cool-down.
 //! Bounds, sleep and waking up do not wait for the cool-down.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use async_trait::async_trait;
 use serde::Serialize;
@@ -12,17 +12,11 @@ use tako_types::{
     BOUNDS_MICROS,
     config::{Autoscale, Published},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{report::Resources, roster::Roster};
-use crate::http::{Shared, Source};
 
-/// Longer than the interval of reports, so that each round has one of every process.
-const EVERY: Duration = Duration::from_millis(2_500);
-const EVERY_ASLEEP: Duration = Duration::from_millis(250);
 const RISE_AFTER: Duration = Duration::from_secs(30);
-/// Pause after the number could not be set.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// A load within this share of its target changes nothing.
 const TOLERANCE: f64 = 0.1;
 /// Fewer requests in a round say nothing about the 99th percentile.
@@ -67,7 +61,7 @@ pub(crate) struct Advice {
 /// The state between rounds.
 pub(crate) struct Scaler {
     pub(crate) wanted: usize,
-    reason: &'static str,
+    pub(super) reason: &'static str,
     changed: Instant,
     last_request: Instant,
     was_asleep: bool,
@@ -164,7 +158,7 @@ pub(crate) fn p99(counts: &[u64]) -> Option<f64> {
     Some(low)
 }
 
-fn load(document: &Published, roster: &mut Roster) -> Load {
+pub(super) fn load(document: &Published, roster: &mut Roster) -> Load {
     let requests = roster.take_requests();
     let (asleep, down) = (document.is_asleep(), roster.sighting.down());
     let active = document.config.active_deployment();
@@ -193,49 +187,5 @@ fn load(document: &Published, roster: &mut Roster) -> Load {
         p99_seconds: p99(&requests.latencies),
         has_requests: requests.has_requests,
         asleep,
-    }
-}
-
-/// Follows the load without end, while this coordinator is the master and the configuration has `autoscale`.
-pub(crate) async fn run(group: Option<Arc<dyn NodeGroup>>, shared: Shared) {
-    let (mut scaler, mut set) = (None, None);
-    loop {
-        let document = shared.document.borrow().clone();
-        let document = &document.published;
-        let load = load(document, &mut shared.roster());
-        let rule = document.config.cluster.autoscale.clone();
-        let Some(mut rule) = rule.filter(|_| shared.other_master(document).is_none()) else {
-            (scaler, set) = (None, None);
-            shared.advice.send_replace(None);
-            shared.note(Source::Autoscale, None);
-            sleep(EVERY).await;
-            continue;
-        };
-        let active = document.config.active_deployment();
-        if active.automatic.copies.is_none() {
-            // Such a deployment never has fewer nodes than copies.
-            rule.sleep_after = None;
-            rule.min = rule.min.max(active.flattened().buckets_per_key).min(rule.max);
-        }
-        let scaler = scaler.get_or_insert_with(|| Scaler::new(&load));
-        scaler.update(&rule, &load);
-        let machines = scaler.wanted.saturating_sub(load.configured);
-        let mut pause = if load.asleep { EVERY_ASLEEP } else { EVERY };
-        shared.advice.send_replace(Some(Advice {
-            wanted: scaler.wanted,
-            reason: scaler.reason,
-            sets: group.is_some(),
-            load,
-        }));
-        if let Some(group) = group.as_ref().filter(|_| set != Some(machines)) {
-            let trouble = group.resize(machines).await.err();
-            set = trouble.is_none().then_some(machines);
-            if let Some(trouble) = &trouble {
-                tracing::error!("cannot set the number of machines to {machines}: {trouble}");
-                pause = AGAIN_AFTER;
-            }
-            shared.note(Source::Autoscale, trouble);
-        }
-        sleep(pause).await;
     }
 }

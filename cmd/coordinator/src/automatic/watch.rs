@@ -10,12 +10,8 @@ use std::{
 
 use tako_flatbuf::{GossipState, NodeState};
 use tako_types::{NodeId, config::Published};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
-use crate::{Nodes, http::Shared};
-
-const EVERY: Duration = Duration::from_secs(1);
-const EVERY_IN_MOVES: Duration = Duration::from_millis(500);
 /// Silence after which a migration no longer waits for a node that its rules do not need.
 const DOWN_AFTER: Duration = Duration::from_secs(2);
 /// After a longer pause between two rounds, this process may have been suspended. It then knows nothing.
@@ -147,25 +143,5 @@ impl Sighting {
     fn is_heard(&self, id: &NodeId) -> bool {
         let hearing = self.witnesses.values().filter(|it| it.hears(id));
         self.witnesses.contains_key(id) && self.witnesses.len() - 1 <= 2 * hearing.count()
-    }
-}
-
-/// Asks the nodes without end, as long as this coordinator is the master and has a use for the answers.
-pub(crate) async fn run(nodes: Nodes, shared: Shared) {
-    loop {
-        let began = Instant::now();
-        let document = shared.document.borrow().clone();
-        let document = &document.published;
-        let moves = document.migration.is_some();
-        let settings = &document.config.cluster;
-        let is_needed = moves
-            || settings.auto_replace.is_some()
-            || settings.autoscale.is_some()
-            || !document.config.active_deployment().automatic.joined.is_empty();
-        if is_needed && shared.other_master(document).is_none() {
-            let witnesses = nodes.witnesses(document).await;
-            shared.roster().sighting.record(document, witnesses);
-        }
-        sleep_until(began + if moves { EVERY_IN_MOVES } else { EVERY }).await;
     }
 }

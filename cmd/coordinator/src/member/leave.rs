@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use tako_boxed::boxed;
 use tako_node_core::node::Node;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,7 +22,6 @@ impl Member {
     /// # Errors
     /// The reason why it keeps them. It is no error for the last node, or where the configured number of
     /// copies needs this one.
-    #[boxed]
     pub async fn leave(&self, node: &Node, limit: Duration) -> Result<(), String> {
         if self.joined.is_none() {
             return Ok(());
@@ -49,7 +47,6 @@ impl Member {
     ///
     /// # Errors
     /// The reason why the last node keeps its place, with the cure.
-    #[boxed]
     pub async fn vacate(&self, node: &Node) -> Result<(), String> {
         let Some(((_, ticket), id)) = self.joined.as_ref().zip(self.id.as_ref()) else {
             return Ok(());

@@ -20,7 +20,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tako_boxed::boxed;
 use tako_flatbuf::Network;
 use tako_journal::Identity;
 use tako_node_core::{
@@ -83,7 +82,6 @@ impl Member {
     ///
     /// # Errors
     /// [`JoinError`].
-    #[boxed]
     pub async fn join(
         &mut self,
         ticket: Ticket,
@@ -165,7 +163,6 @@ impl Member {
     ///
     /// # Errors
     /// Those of [`Node::start`], and [`NodeError::Rival`] if another machine has got the id.
-    #[boxed]
     pub async fn start(
         &self,
         mut options: NodeOptions,
@@ -194,7 +191,6 @@ impl Member {
     }
 
     /// Reports as far as needed. Returns only if a joined node has got another id; it must restart then.
-    #[boxed]
     pub async fn report(&self, serving: &QuorumClient, mut meter: Option<Meter>) {
         let replicas = serving.replica_client();
         let wish = if replicas.local().is_some() { Wish::Serve } else { Wish::Proxy };

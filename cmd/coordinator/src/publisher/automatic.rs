@@ -15,7 +15,7 @@ use crate::{
         plan::{Course, course, names, plan},
         roster::Roster,
     },
-    http::Document,
+    document::Document,
 };
 
 impl Publisher {

@@ -12,12 +12,12 @@ use super::{PollResult, Publisher};
 use crate::{
     CoordinatorError,
     automatic::rebase::rebase,
-    http::Progress,
     migration::{
         order::{Order, order},
         phases::{MigrationState, Next, next},
         standings::Pace,
     },
+    state::Progress,
 };
 
 /// Longest time that a phase waits for nodes that the rules do not need.

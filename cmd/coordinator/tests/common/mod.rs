@@ -14,9 +14,9 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::Value;
-use tako_boxed::boxed;
 use tako_coordinator::{
     ConfigStore, Coordinator, CoordinatorError, CoordinatorOptions, Created, InForce, StoreError,
 };
@@ -375,47 +375,56 @@ struct Node {
 }
 
 impl Service for Node {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        let hello =
-            Response::Hello { cluster: None, node: self.id.clone(), incarnation: Incarnation(1) };
-        let latest = ConfigStore::latest(&*self.store).await;
-        let latest = latest.map_err(|error| RpcError::unavailable(error.to_string()))?;
-        let document = latest.and_then(|(_, bytes)| Published::decode(&bytes).ok());
-        let document = document.ok_or_else(|| RpcError::unavailable("nothing is published"))?;
-        let phase = document.migration.as_ref().map(|migration| migration.phase);
-        let number = document.epoch.number;
-        let is_stuck = phase.is_some() && phase == *self.stuck_in.lock();
-        let hangs = self.hangs.load(Ordering::SeqCst);
-        let steps_on =
-            self.steps_on.load(Ordering::SeqCst) && matches!(request, Request::Standing { .. });
-        let step = if steps_on { self.steps.fetch_add(1, Ordering::SeqCst) } else { 1 };
-        let row = |partition| PartitionStanding {
-            partition,
-            holder: document.placement(partition).holders.contains(&self.id),
-            adopted_lsn: Some(Lsn(0)),
-            last_lsn: Lsn(0),
-            step: StepNumber(step),
-            uncovered: u64::from(hangs),
-            recovered: true,
-            voting: true,
-            coverage: Vec::new(),
-        };
-        match request {
-            Request::Hello { .. } => Ok(hello),
-            Request::Standing { .. } => Ok(Response::Standing(Standing {
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            let hello = Response::Hello {
                 cluster: None,
-                epoch: if is_stuck { number - 1 } else { number },
-                noted: if is_stuck { 0 } else { number },
-                state: NodeState::Serving,
+                node: self.id.clone(),
                 incarnation: Incarnation(1),
-                partitions: document.partitions().map(row).collect(),
-                more: false,
-                disk_fault: None,
-                store_fault: None,
-            })),
-            Request::ForceStep { .. } if hangs => std::future::pending().await,
-            _ => Err(RpcError::unavailable("it does nothing else")),
-        }
+            };
+            let latest = ConfigStore::latest(&*self.store).await;
+            let latest = latest.map_err(|error| RpcError::unavailable(error.to_string()))?;
+            let document = latest.and_then(|(_, bytes)| Published::decode(&bytes).ok());
+            let document = document.ok_or_else(|| RpcError::unavailable("nothing is published"))?;
+            let phase = document.migration.as_ref().map(|migration| migration.phase);
+            let number = document.epoch.number;
+            let is_stuck = phase.is_some() && phase == *self.stuck_in.lock();
+            let hangs = self.hangs.load(Ordering::SeqCst);
+            let steps_on =
+                self.steps_on.load(Ordering::SeqCst) && matches!(request, Request::Standing { .. });
+            let step = if steps_on { self.steps.fetch_add(1, Ordering::SeqCst) } else { 1 };
+            let row = |partition| PartitionStanding {
+                partition,
+                holder: document.placement(partition).holders.contains(&self.id),
+                adopted_lsn: Some(Lsn(0)),
+                last_lsn: Lsn(0),
+                step: StepNumber(step),
+                uncovered: u64::from(hangs),
+                recovered: true,
+                voting: true,
+                coverage: Vec::new(),
+            };
+            match request {
+                Request::Hello { .. } => Ok(hello),
+                Request::Standing { .. } => Ok(Response::Standing(Standing {
+                    cluster: None,
+                    epoch: if is_stuck { number - 1 } else { number },
+                    noted: if is_stuck { 0 } else { number },
+                    state: NodeState::Serving,
+                    incarnation: Incarnation(1),
+                    partitions: document.partitions().map(row).collect(),
+                    more: false,
+                    disk_fault: None,
+                    store_fault: None,
+                })),
+                Request::ForceStep { .. } if hangs => std::future::pending().await,
+                _ => Err(RpcError::unavailable("it does nothing else")),
+            }
+        })
     }
 }

@@ -23,7 +23,6 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use tako_boxed::rare;
 pub use tokens::{Scope, TokensError, digest_of};
 
 use self::tokens::{Token, Tokens, text_in};
@@ -79,7 +78,6 @@ impl Access {
     ///
     /// # Errors
     /// [`TokensError`], with the token and what is wrong with it.
-    #[rare]
     pub fn open(path: &Path) -> Result<Arc<Self>, TokensError> {
         let tokens = RwLock::new(Arc::new(Tokens::of_file(path, &text_in(path)?)?));
         Ok(Arc::new(Self { path: path.to_owned(), tokens, generation: AtomicU64::new(0) }))
@@ -89,7 +87,6 @@ impl Access {
     ///
     /// # Errors
     /// The reason, in words.
-    #[rare]
     pub fn check(text: &str) -> Result<(), String> {
         Tokens::parse(text).map(drop)
     }
@@ -99,7 +96,6 @@ impl Access {
     /// # Errors
     /// As [`Access::open`]. Then only the tokens that stand unchanged in the file stay in force: none, if it
     /// is empty or gone.
-    #[rare]
     pub fn reload(&self) -> Result<(), TokensError> {
         let old = self.tokens.read().clone();
         let (tokens, outcome) = match text_in(&self.path) {

@@ -18,7 +18,6 @@ use std::{collections::HashMap, io, path::Path, sync::Arc, time::Duration};
 use serde::{Deserialize, Deserializer};
 use serde_yaml::{Mapping, Value};
 use sha2::{Digest as _, Sha256};
-use tako_boxed::rare;
 use tako_types::text_of;
 
 use super::rate::Rate;
@@ -151,7 +150,6 @@ impl Token {
 pub(super) struct Tokens(HashMap<[u8; 32], Arc<Token>>);
 
 /// Reads the text of a file of tokens.
-#[rare]
 pub(super) fn text_in(path: &Path) -> Result<String, TokensError> {
     let text = std::fs::read(path).and_then(text_of);
     text.map_err(|source| TokensError::File { path: path.display().to_string(), source })
@@ -174,14 +172,12 @@ fn legible_entries(text: &str) -> Vec<(Value, Value)> {
 }
 
 impl Tokens {
-    #[rare]
     pub(super) fn of_file(path: &Path, text: &str) -> Result<Self, TokensError> {
         Self::parse(text)
             .map_err(|reason| TokensError::Content { path: path.display().to_string(), reason })
     }
 
     /// Those of these tokens that stand unchanged in a text with errors, and in no other form.
-    #[rare]
     pub(super) fn unchanged_in(&self, text: &str) -> Self {
         let mut by_name: HashMap<String, Vec<Option<Token>>> = HashMap::new();
         for (name, written) in legible_entries(text) {
@@ -202,7 +198,6 @@ impl Tokens {
 
     /// # Errors
     /// The reason in words, with the token's name.
-    #[rare]
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let all = mapping_of(text).map_err(|error| {
             let written = "a token is written as NAME: {sha256: …, scopes: [read, write]}";
@@ -246,7 +241,6 @@ impl Tokens {
 }
 
 impl Written {
-    #[rare]
     fn checked(self, name: &str) -> Result<Token, String> {
         let digest = hexadecimal(&self.sha256).ok_or_else(|| {
             format!(

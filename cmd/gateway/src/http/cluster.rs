@@ -9,8 +9,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde_json::{Value, json};
-use tako_boxed::rare;
 use tako_flatbuf::PartitionScrub;
+use tako_node_core::local::LocalNode;
 use tako_node_core::{healing::Healer, replica_client::ReplicaClient};
 use tako_types::{
     NodeId,
@@ -81,6 +81,7 @@ pub(super) async fn on_cluster(State(gateway): State<Arc<Gateway>>) -> Json<Valu
         proxies.map(|(id, http)| json!({ "id": id.as_str(), "http": http })).collect();
     Json(json!({
         "process": replica_client.me.as_str(),
+        "version": gateway.options.version,
         "cluster": current.cluster_id().map(|id| id.hex()),
         "proxies": proxies,
         "health": {
@@ -107,7 +108,6 @@ pub(super) async fn on_cluster(State(gateway): State<Arc<Gateway>>) -> Json<Valu
     }))
 }
 
-#[rare]
 fn node_status(
     replica_client: &Arc<ReplicaClient>,
     current: &Published,
@@ -123,7 +123,9 @@ fn node_status(
         "http": node.http_address().map(|address| address.to_string()),
         "partitions": current.partitions_of(&node.id).len(),
     });
-    if let Some(local) = replica_client.local().filter(|_| replica_client.is_local(&node.id)) {
+    if let Some(here) = LocalNode::of(replica_client).filter(|_| replica_client.is_local(&node.id))
+    {
+        let local = here.replica();
         let held: Vec<Value> = current
             .partitions_of(&node.id)
             .into_iter()
@@ -145,7 +147,7 @@ fn node_status(
         status["live"] = true.into();
         status["incarnation"] = local.engine().incarnation().0.into();
         status["journal_bytes"] = local.engine().journal().disk_bytes().into();
-        status["healing"] = replica_client.dispatcher().map(|it| healing(it.healer())).into();
+        status["healing"] = here.dispatcher().map(|it| healing(it.healer())).into();
     } else if let Some(peer) = replica_client.membership.peer(&node.id) {
         status["state"] = state_text(peer.state).into();
         status["live"] = replica_client.membership.is_live(&node.id).into();
@@ -172,7 +174,6 @@ fn deployment_of<'a>(current: &'a Published, node: &NodeId) -> Option<&'a str> {
 }
 
 /// Results of background healing and of manual scrubs on this node since it started.
-#[rare]
 fn healing(healer: &Healer) -> Value {
     let report = healer.report();
     let rows = &report.partitions;

@@ -15,7 +15,6 @@ use axum::{
 
 use super::{on_other_method, problem::Problem};
 use crate::events::EventLog;
-use tako_boxed::rare;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1_000;
@@ -26,7 +25,6 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const LEVEL_BYTES_MAX: usize = 4 << 10;
 
 /// The routes for a process of this name.
-#[rare]
 pub fn event_routes(log: Arc<EventLog>, process: impl Into<Arc<str>>) -> Router {
     Router::new()
         .route("/events", get(on_events).fallback(on_other_method))

@@ -23,8 +23,8 @@ pub(super) fn step_seen(
     node: &NodeId,
     p: PartitionId,
 ) -> Option<StepNumber> {
-    match replica_client.local().filter(|_| replica_client.is_local(node)) {
-        Some(local) => Some(local.engine().partition_status(p).step),
+    match replica_client.local_as(node) {
+        Some(local) => Some(local.step(p)),
         None => replica_client.membership.step_seen(node, p),
     }
 }

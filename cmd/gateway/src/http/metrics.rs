@@ -14,6 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use tako_flatbuf::{Certificates, NodeState};
+use tako_node_core::local::LocalNode;
 use tako_node_core::{
     membership::Membership,
     replica::Replica,
@@ -184,10 +185,10 @@ fn write(serving: &QuorumClient, out: &mut Families) {
     // The one place of a sleeping cluster is vacant, so no node is missing.
     others.retain(|(node, _)| !is_asleep && !replica_client.is_local(&node.id));
     peers(&replica_client.membership, &others, out);
-    if let Some(local) = replica_client.local() {
+    if let Some(local) = LocalNode::of(replica_client).map(LocalNode::replica) {
         node(local, out);
     }
-    if let Some(dispatcher) = replica_client.dispatcher() {
+    if let Some(dispatcher) = LocalNode::of(replica_client).and_then(LocalNode::dispatcher) {
         steps(dispatcher.snapshotter(), out);
     }
 }

@@ -31,7 +31,6 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{any, get},
 };
-use tako_boxed::rare;
 
 pub(crate) use self::{
     access::{allowed, authenticate, has},
@@ -47,7 +46,6 @@ pub use self::{events::event_routes, metrics::metrics};
 use crate::Gateway;
 
 /// All routes of a node or proxy.
-#[rare]
 pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
     metrics::begin();
     let process = gateway.serving.replica_client().me.as_str();

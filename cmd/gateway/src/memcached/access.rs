@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use tako_types::Version;
 
-use super::request::{Operation, Outcome, Reply};
+use super::{
+    protocol::Reply,
+    request::{Operation, Outcome},
+};
 use crate::access::{Access, Grant, Refusal, Scope};
 
 /// The only supported SASL mechanism.

@@ -7,9 +7,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tako_flatbuf::{Condition, Edit, Misfit, Record};
 
 use super::request::{
-    self, Fields, KEY_BYTES_MAX, Next, Operation, Outcome, Request, anyway, delete, expires_at,
+    self, Fields, KEY_BYTES_MAX, Operation, Outcome, Request, VERSION, anyway, delete, expires_at,
     present_or, store, stored,
 };
+
+type Next = request::Next<BinaryReply>;
 
 /// First byte of a request.
 pub(super) const REQUEST: u8 = 0x80;
@@ -259,7 +261,7 @@ fn parsed(
         Command::Quit => return Ok(Next::End(answer(Status::Ok, ""))),
         Command::Noop | Command::Verbosity => return Ok(Next::Say(answer(Status::Ok, ""))),
         Command::Version => {
-            return Ok(Next::Say(answer(Status::Ok, super::stats::VERSION)));
+            return Ok(Next::Say(answer(Status::Ok, VERSION)));
         }
         Command::Flush => {
             // The extras hold a delay.
@@ -269,7 +271,7 @@ fn parsed(
             }
             let (opcode, opaque, key, token) = (head.opcode, head.opaque, Bytes::new(), false);
             let reply = BinaryReply { opcode, command, quiet, opaque, key, token };
-            return Ok(Next::Flush(request::Reply::Binary(reply)));
+            return Ok(Next::Flush(reply));
         }
         Command::Mechanisms | Command::LogIn => {
             let (opcode, opaque, token) = (head.opcode, head.opaque, false);
@@ -286,7 +288,7 @@ fn parsed(
                 key: Bytes::new(),
                 token: false,
             };
-            return Ok(Next::Stats { group: key.clone(), reply: request::Reply::Binary(reply) });
+            return Ok(Next::Stats { group: key.clone(), reply });
         }
     };
     let reply = BinaryReply {
@@ -297,7 +299,6 @@ fn parsed(
         key: if answers_with_key(head.opcode) { key.clone() } else { Bytes::new() },
         token: token.is_some(),
     };
-    let reply = request::Reply::Binary(reply);
     Ok(Next::Request(Request { operations: vec![operation], reply }))
 }
 

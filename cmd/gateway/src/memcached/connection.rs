@@ -33,13 +33,13 @@ use tokio_util::{
 };
 
 use super::{
-    Port,
     access::{ConnectionAccess, MECHANISM},
-    binary,
     counters::add,
     execute::{count_read, execute_at_once, get_at_once},
     flush::flush,
-    request::{Next, Outcome, Reply, Request, stored},
+    port::Port,
+    protocol::{self, Reply},
+    request::{Next, Outcome, Request, stored},
     room::Room,
     stats, text,
     traced::{self, execute_traced},
@@ -288,7 +288,7 @@ impl Connection {
         Some(())
     }
 
-    fn next(&mut self) -> Next {
+    fn next(&mut self) -> Next<Reply> {
         if self.skip > 0 || self.input.is_empty() {
             return Next::Part(1);
         }
@@ -296,13 +296,10 @@ impl Connection {
         let now_micros = *self.moment.get_or_insert_with(|| serving.clock().now_micros());
         let usual = serving.replica_client().config.current().config.cluster.value_bytes_max;
         let limit = self.door.value_bytes_max(usual);
-        match self.input[0] {
-            binary::REQUEST => binary::next(&mut self.input, now_micros, limit),
-            _ => text::next(&mut self.input, &mut self.looked, now_micros, limit),
-        }
+        protocol::next(&mut self.input, &mut self.looked, now_micros, limit)
     }
 
-    async fn take(&mut self, next: Next) -> std::io::Result<Flow> {
+    async fn take(&mut self, next: Next<Reply>) -> std::io::Result<Flow> {
         let next = match next {
             Next::Request(request) => {
                 self.begin(request).await?;
@@ -364,7 +361,9 @@ impl Connection {
     }
 
     /// Logs a client in, or lists the login mechanisms.
-    fn log_in(&mut self, mechanism: &[u8], message: Option<Bytes>, reply: &binary::BinaryReply) {
+    fn log_in(&mut self, mechanism: &[u8], message: Option<Bytes>, reply: &Reply) {
+        // The text protocol logs in by `set` (`access.rs`).
+        let Reply::Binary(reply) = reply else { return };
         let outcome = match message {
             // The same answer as memcached without SASL. Clients then continue without a login.
             _ if !self.door.is_guarded() => return reply.write_unknown(&mut self.output),
@@ -383,7 +382,7 @@ impl Connection {
     }
 
     /// Starts a request as soon as it does not conflict with the running ones.
-    async fn begin(&mut self, request: Request) -> std::io::Result<()> {
+    async fn begin(&mut self, request: Request<Reply>) -> std::io::Result<()> {
         let Request { mut operations, reply } = request;
         let (moment, mut share) = (self.moment.take(), std::mem::take(&mut self.share));
         self.keys_in_line = (0, 0);

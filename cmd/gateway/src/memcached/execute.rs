@@ -4,14 +4,14 @@ use futures::{StreamExt, future::join_all, stream};
 use tako_flatbuf::{ChangeOutcome, Edit, Record};
 use tako_node_core::{
     budget::Share,
-    replication::{Change, Read, RequestError, Write},
+    replication::{Change, Read, Write},
 };
-use tako_types::{ErrorKind, StoredKey};
+use tako_types::StoredKey;
 
 use super::{
-    Port,
     counters::{Found, add, hit_or_miss},
     fetch::fetch,
+    port::{Port, failed},
     request::{Deferred, Operation, Outcome},
     room::{ANSWER_COPIES, Room},
 };
@@ -169,16 +169,4 @@ pub(super) fn count_read(port: &Port, record: Option<Record>, now_micros: u64) -
     }
     hit_or_miss(&port.counters.get_hits, &port.counters.get_misses, live.is_some());
     live
-}
-
-/// The outcome of a failed operation. It is reported as a failure, never as a missing value.
-pub(super) fn failed(port: &Port, error: &RequestError) -> Outcome {
-    add(&port.counters.unavailable, 1);
-    let what = match error.kind() {
-        ErrorKind::Busy => "busy",
-        _ => "unavailable",
-    };
-    // An answer is a single line, so line ends in the cause become spaces.
-    let text = error.to_string().replace(['\r', '\n'], " ");
-    Outcome::Failed(format!("{what}: {text}"))
 }

@@ -14,55 +14,15 @@ use tako_node_core::replication::{Change, Read};
 use tako_types::{Kind, StoredKey, Version};
 
 use super::{
-    Port,
     counters::{add, hit_or_miss},
-    execute::failed,
-    request::Outcome,
+    port::{Port, failed},
+    request::{Fetch, FetchedItem, Outcome},
 };
 
 /// Number of attempts to claim a value that other clients change meanwhile.
 const TRIES_MAX: usize = 16;
 
-/// A read by a meta command, with its options.
-#[derive(Debug, Clone)]
-pub(super) struct Fetch {
-    pub(super) key: StoredKey,
-    /// New time of expiry for the value.
-    pub(super) touch: Option<u64>,
-    /// For a missing value: the expiry of the empty one that replaces it, and its token, or 0.
-    pub(super) vivify: Option<(u64, u64)>,
-    /// The value is due to be recomputed if it expires before this time.
-    pub(super) recache_before: Option<u64>,
-    /// True if this read does not count as an access.
-    pub(super) unseen: bool,
-    /// True if the client may be asked to recompute the value, because it has the right to write.
-    pub(super) may_claim: bool,
-}
-
-/// A value that was found.
-#[derive(Debug, Clone)]
-pub(super) struct FetchedItem {
-    pub(super) record: Record,
-    /// Its current `cas unique`.
-    pub(super) token: u64,
-    /// True if this client is asked to recompute the value.
-    pub(super) won: bool,
-    /// The second since 1970 of its previous read at this port.
-    pub(super) last_access: Option<u64>,
-}
-
 impl Fetch {
-    /// A read of a key without options.
-    pub(super) fn of(key: StoredKey) -> Self {
-        let (touch, vivify, recache_before) = (None, None, None);
-        Self { key, touch, vivify, recache_before, unseen: false, may_claim: true }
-    }
-
-    /// True if the read may also change the value.
-    pub(super) fn writes(&self) -> bool {
-        self.touch.is_some() || self.vivify.is_some() || self.recache_before.is_some()
-    }
-
     fn wins(&self, record: &Record) -> bool {
         let (marks, expires) = (record.marks(), record.head().expires_at_micros);
         let is_old = expires != 0 && self.recache_before.is_some_and(|before| expires < before);

@@ -11,7 +11,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tako_node_core::replication::{List, RequestError, Write};
 use tako_types::{Key, Kind, NAMESPACE_VALUES, Version};
 
-use super::{Port, counters::add, execute::failed, request::Outcome};
+use super::{
+    counters::add,
+    port::{Port, failed},
+    request::Outcome,
+};
 use crate::http::wake;
 
 /// Number of keys that are listed at once.

@@ -9,9 +9,8 @@ use bytes::BytesMut;
 use tako_types::{HybridClock, SystemClock};
 
 use super::{
-    binary,
+    protocol,
     request::{Next, Outcome},
-    text,
 };
 
 const VALUE_BYTES_MAX: usize = 64 << 10;
@@ -21,10 +20,7 @@ pub fn connection(bytes: &[u8]) {
     let mut input = BytesMut::from(bytes);
     while !input.is_empty() {
         let before = input.len();
-        let next = match input[0] {
-            binary::REQUEST => binary::next(&mut input, 1_000_000, VALUE_BYTES_MAX),
-            _ => text::next(&mut input, &mut 0, 1_000_000, VALUE_BYTES_MAX),
-        };
+        let next = protocol::next(&mut input, &mut 0, 1_000_000, VALUE_BYTES_MAX);
         match next {
             Next::Part(wanted) => {
                 assert!(before < wanted, "it wants what is there");

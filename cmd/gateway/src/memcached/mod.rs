@@ -27,62 +27,49 @@ mod flush;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod group;
+mod port;
+mod protocol;
 mod request;
 mod room;
 mod stats;
 mod text;
 mod threads;
 mod traced;
+#[cfg(target_os = "linux")]
+mod uring;
+
+/// Other systems have no io_uring, so each stream makes its own system calls.
+#[cfg(not(target_os = "linux"))]
+mod uring {
+    pub(super) fn start() -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
+    pub(super) fn join(stream: tokio::net::TcpStream) -> tako_flatbuf::BoxStream {
+        Box::new(stream)
+    }
+}
 
 use std::sync::Arc;
 
-use tako_boxed::boxed;
+use futures::future::BoxFuture;
 use tako_flatbuf::Listener;
-use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-pub use self::threads::serve_memcached_on_threads;
-use self::{accesses::Accesses, counters::Counters, group::WriteGroup};
+use self::port::Port;
+pub use self::threads::{listen_for_memcached, serve_memcached_on_threads};
 use crate::{Gateway, server::accept};
 
-/// Data that the connections of a port share. Each of its threads has a copy.
-struct Port {
-    gateway: Arc<Gateway>,
-    counters: Arc<Counters>,
-    accesses: Arc<Accesses>,
-    /// Belongs to this copy alone.
-    group: WriteGroup,
-    /// The runtime of the other ports, if this one has threads of its own.
-    shared_threads: Option<Handle>,
-}
-
-impl Port {
-    fn new(gateway: Arc<Gateway>) -> Self {
-        let (counters, accesses) = (Arc::new(Counters::new()), Arc::new(Accesses::new()));
-        Self { gateway, counters, accesses, group: WriteGroup::default(), shared_threads: None }
-    }
-
-    /// The copy for a thread of the port's own. The caller's runtime has the shared threads.
-    fn for_thread(&self) -> Self {
-        Self {
-            gateway: self.gateway.clone(),
-            counters: self.counters.clone(),
-            accesses: self.accesses.clone(),
-            group: WriteGroup::default(),
-            shared_threads: Some(Handle::current()),
-        }
-    }
-}
-
 /// Serves the memcached protocols until the shutdown. Then completes running requests and returns.
-#[boxed]
-pub async fn serve_memcached(
+pub fn serve_memcached(
     listener: Box<dyn Listener>,
     gateway: Arc<Gateway>,
     shutdown: CancellationToken,
-) {
-    let connections_max = gateway.options.connections_max;
-    serve_port(listener, Arc::new(Port::new(gateway)), connections_max, &shutdown).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let connections_max = gateway.options.connections_max;
+        serve_port(listener, Arc::new(Port::new(gateway)), connections_max, &shutdown).await;
+    })
 }
 
 async fn serve_port(

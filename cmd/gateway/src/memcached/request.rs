@@ -1,19 +1,17 @@
 //! Common parts of the protocols: operations, their outcomes, and the result of cutting a request
 //! from bytes.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tako_flatbuf::{Condition, Edit, Marks, Misfit, Record, RecordHead};
 use tako_node_core::replication::{Change, Write};
-use tako_types::{HybridClock, Kind, NAMESPACE_VALUES, StoredKey, Version};
-
-use super::{
-    binary,
-    fetch::{Fetch, FetchedItem},
-    text,
-};
+use tako_types::{Kind, NAMESPACE_VALUES, StoredKey, Version};
 
 /// memcached's own limit. Longer keys work only over HTTP.
 pub(super) const KEY_BYTES_MAX: usize = 250;
+/// The version that clients read: first the memcached release whose protocol this is, then Tako's own.
+pub(super) const VERSION: &str = concat!("1.6.0-tako-", env!("CARGO_PKG_VERSION"));
+pub(super) const VERSION_LINE: &[u8] =
+    concat!("VERSION 1.6.0-tako-", env!("CARGO_PKG_VERSION"), "\r\n").as_bytes();
 /// Up to this number, seconds count from now; above it, from 1970.
 const RELATIVE_SECONDS_MAX: i64 = 60 * 60 * 24 * 30;
 
@@ -58,6 +56,47 @@ impl Operation {
             Self::Put(_) | Self::Change(_) => false,
             Self::Fetch(fetch) => !fetch.writes(),
         }
+    }
+}
+
+/// A read by a meta command, with its options.
+#[derive(Debug, Clone)]
+pub(super) struct Fetch {
+    pub(super) key: StoredKey,
+    /// New time of expiry for the value.
+    pub(super) touch: Option<u64>,
+    /// For a missing value: the expiry of the empty one that replaces it, and its token, or 0.
+    pub(super) vivify: Option<(u64, u64)>,
+    /// The value is due to be recomputed if it expires before this time.
+    pub(super) recache_before: Option<u64>,
+    /// True if this read does not count as an access.
+    pub(super) unseen: bool,
+    /// True if the client may be asked to recompute the value, because it has the right to write.
+    pub(super) may_claim: bool,
+}
+
+/// A value that was found.
+#[derive(Debug, Clone)]
+pub(super) struct FetchedItem {
+    pub(super) record: Record,
+    /// Its current `cas unique`.
+    pub(super) token: u64,
+    /// True if this client is asked to recompute the value.
+    pub(super) won: bool,
+    /// The second since 1970 of its previous read at this port.
+    pub(super) last_access: Option<u64>,
+}
+
+impl Fetch {
+    /// A read of a key without options.
+    pub(super) fn of(key: StoredKey) -> Self {
+        let (touch, vivify, recache_before) = (None, None, None);
+        Self { key, touch, vivify, recache_before, unseen: false, may_claim: true }
+    }
+
+    /// True if the read may also change the value.
+    pub(super) fn writes(&self) -> bool {
+        self.touch.is_some() || self.vivify.is_some() || self.recache_before.is_some()
     }
 }
 
@@ -106,61 +145,61 @@ pub(super) struct Deferred {
     pub(super) record_bytes: usize,
 }
 
-/// A request, with the data that its answer needs.
-pub(super) struct Request {
+/// A request, with the data `R` that its protocol needs for the answer.
+pub(super) struct Request<R> {
     pub(super) operations: Vec<Operation>,
-    pub(super) reply: Reply,
-}
-
-/// Data for a request's answer, by protocol.
-pub(super) enum Reply {
-    Text(text::TextReply),
-    Binary(binary::BinaryReply),
-}
-
-impl Reply {
-    /// Writes the value of one operation, if the answer is a list of values. Then [`Self::write`] must get
-    /// [`Outcome::Missing`] in its place.
-    pub(super) fn write_value(&self, at: usize, outcome: &Outcome, out: &mut BytesMut) -> bool {
-        matches!(self, Self::Text(reply) if reply.write_value(at, outcome, out))
-    }
-
-    /// Writes the answer. `outcomes` has one entry for each operation, in order.
-    pub(super) fn write(&self, outcomes: &[Outcome], clock: &HybridClock, out: &mut BytesMut) {
-        match self {
-            Self::Text(reply) => reply.write(outcomes, clock, out),
-            Self::Binary(reply) => reply.write(outcomes, out),
-        }
-    }
+    pub(super) reply: R,
 }
 
 /// The first thing in the received bytes.
-pub(super) enum Next {
+pub(super) enum Next<R> {
     /// An incomplete request; in total it needs this many bytes.
     Part(usize),
-    Request(Request),
+    Request(Request<R>),
     /// An answer without an operation. The request's bytes were removed from the input.
     Say(Bytes),
     /// The same, and then this many bytes of a refused value to skip.
     SayAndSkip(Bytes, usize),
     /// The same, after this delete.
-    RemoveAndSkip(Box<Request>, Bytes, usize),
+    RemoveAndSkip(Box<Request<R>>, Bytes, usize),
     /// `flush_all`.
-    Flush(Reply),
+    Flush(R),
     /// `stats`, with the name of a group of counters.
     Stats {
         group: Bytes,
-        reply: Reply,
+        reply: R,
     },
     /// The client asks for the login mechanisms (without a message), or logs in.
     LogIn {
         mechanism: Bytes,
         message: Option<Bytes>,
-        reply: binary::BinaryReply,
+        reply: R,
     },
     /// The client leaves, or its input cannot be parsed any further. The connection ends after this
     /// text, which may be empty.
     End(Bytes),
+}
+
+impl<R> Next<R> {
+    /// The same, with its reply converted.
+    pub(super) fn map<S>(self, convert: impl Fn(R) -> S) -> Next<S> {
+        let request = |Request { operations, reply }| Request { operations, reply: convert(reply) };
+        match self {
+            Self::Part(wanted) => Next::Part(wanted),
+            Self::Request(it) => Next::Request(request(it)),
+            Self::Say(said) => Next::Say(said),
+            Self::SayAndSkip(said, skip) => Next::SayAndSkip(said, skip),
+            Self::RemoveAndSkip(it, said, skip) => {
+                Next::RemoveAndSkip(Box::new(request(*it)), said, skip)
+            }
+            Self::Flush(reply) => Next::Flush(convert(reply)),
+            Self::Stats { group, reply } => Next::Stats { group, reply: convert(reply) },
+            Self::LogIn { mechanism, message, reply } => {
+                Next::LogIn { mechanism, message, reply: convert(reply) }
+            }
+            Self::End(said) => Next::End(said),
+        }
+    }
 }
 
 /// Fields of a client's write that both protocols have.

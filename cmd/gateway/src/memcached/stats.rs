@@ -3,13 +3,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
+use tako_node_core::local::LocalNode;
 
-use super::{Port, counters::value, request::Reply};
-
-/// The version that clients read: first the memcached release whose protocol this is, then Tako's own.
-pub(super) const VERSION: &str = concat!("1.6.0-tako-", env!("CARGO_PKG_VERSION"));
-pub(super) const VERSION_LINE: &[u8] =
-    concat!("VERSION 1.6.0-tako-", env!("CARGO_PKG_VERSION"), "\r\n").as_bytes();
+use super::{counters::value, port::Port, protocol::Reply, request::VERSION};
 
 /// Writes the counters of a group. An unknown group gets an error.
 pub(super) fn write(port: &Port, group: &[u8], reply: &Reply, out: &mut BytesMut) {
@@ -64,10 +60,8 @@ fn general(port: &Port) -> Vec<(&'static str, String)> {
     let own = serving.metrics();
     let config = serving.replica_client().config.current();
     // The records in this process's memory; a proxy has none.
-    let held = serving
-        .replica_client()
-        .local()
-        .map(|local| local.engine().in_memory())
+    let held = LocalNode::of(serving.replica_client())
+        .map(|local| local.replica().engine().in_memory())
         .unwrap_or_default();
     let mut stats: Vec<(&str, String)> = vec![
         ("pid", std::process::id().to_string()),

@@ -5,8 +5,8 @@ use tako_telemetry::{Active, entered, telling, tracer};
 use tako_types::Kind;
 
 use super::{
-    Port,
     execute::execute,
+    port::Port,
     request::{Operation, Outcome},
     room::Room,
 };

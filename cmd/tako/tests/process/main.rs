@@ -12,6 +12,7 @@ mod configuration;
 mod crash;
 mod ctl;
 mod launcher;
+mod manual;
 mod memcached;
 mod memory;
 mod migrate;

@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::support::{Cluster, json, must_put, wait_for};
+use crate::support::{Cluster, json, must_put, tako, wait_for};
 
 /// Waits until `tako ctl status` shows these words, and returns its exit code.
 fn must_tell(cluster: &Cluster, words: &str) -> Option<i32> {
@@ -113,4 +113,14 @@ fn a_newcomer_with_a_wrong_address_learns_that_and_a_dead_node_is_replaced_witho
     });
     must_tell(&cluster, "j1 was not reached at 127.0.0.2");
     must_tell(&cluster, "n4 is replaced");
+}
+
+#[test]
+fn the_program_and_the_status_name_one_version_with_its_commit() {
+    let printed = String::from_utf8(tako(&["--version"]).stdout).expect("text");
+    let version = printed.trim().strip_prefix("tako ").expect("the program's name");
+    assert_eq!(version, format!("{} ({})", env!("CARGO_PKG_VERSION"), env!("TAKO_COMMIT")));
+    let cluster = Cluster::started(1);
+    assert_eq!(json(cluster.proxy, "/cluster").expect("the proxy's view")["version"], version);
+    must_tell(&cluster, &format!("\nversion {version}\n"));
 }

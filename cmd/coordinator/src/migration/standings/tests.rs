@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use tako_boxed::boxed;
+use futures::future::BoxFuture;
 use tako_flatbuf::{
     CallHead, Caller, MemoryNetwork, NodeState, PartitionStanding, Response, ServeOptions, Service,
     serve,
@@ -22,17 +22,23 @@ struct Taker {
 }
 
 impl Service for Taker {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        let (node, incarnation) = (self.node.clone(), Incarnation(1));
-        match request {
-            Request::Hello { .. } => Ok(Response::Hello { cluster: None, node, incarnation }),
-            Request::ForceStep { partition } => {
-                self.taken.lock().expect("nobody panics with it").insert(partition, node);
-                Ok(Response::ForceStep { step: StepNumber(1) })
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            let (node, incarnation) = (self.node.clone(), Incarnation(1));
+            match request {
+                Request::Hello { .. } => Ok(Response::Hello { cluster: None, node, incarnation }),
+                Request::ForceStep { partition } => {
+                    self.taken.lock().expect("nobody panics with it").insert(partition, node);
+                    Ok(Response::ForceStep { step: StepNumber(1) })
+                }
+                _ => Err(RpcError::unavailable("it does nothing else")),
             }
-            _ => Err(RpcError::unavailable("it does nothing else")),
-        }
+        })
     }
 }
 
@@ -67,14 +73,20 @@ struct Listener {
 }
 
 impl Service for Listener {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        if let Request::Hello { .. } = request {
-            let (node, incarnation) = (self.node.clone(), Incarnation(1));
-            return Ok(Response::Hello { cluster: None, node, incarnation });
-        }
-        self.heard.lock().expect("nobody panics with it").push(Instant::now());
-        Err(RpcError::unavailable("it only listens"))
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            if let Request::Hello { .. } = request {
+                let (node, incarnation) = (self.node.clone(), Incarnation(1));
+                return Ok(Response::Hello { cluster: None, node, incarnation });
+            }
+            self.heard.lock().expect("nobody panics with it").push(Instant::now());
+            Err(RpcError::unavailable("it only listens"))
+        })
     }
 }
 
@@ -115,37 +127,43 @@ async fn only_a_slow_move_is_announced_to_one_node_after_the_other() {
 struct Slow;
 
 impl Service for Slow {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        let (node, incarnation) = (NodeId::new("n1"), Incarnation(1));
-        let Request::Standing { from } = request else {
-            return Ok(Response::Hello { cluster: None, node, incarnation });
-        };
-        tokio::time::sleep(CALL_DEADLINE - Duration::from_millis(100)).await;
-        let row = PartitionStanding {
-            partition: from,
-            holder: true,
-            adopted_lsn: None,
-            last_lsn: Lsn(0),
-            step: StepNumber(1),
-            uncovered: 0,
-            recovered: true,
-            voting: true,
-            coverage: Vec::new(),
-        };
-        let (state, partitions) = (NodeState::Serving, vec![row]);
-        let more = from.0 < 60;
-        Ok(Response::Standing(Standing {
-            cluster: None,
-            epoch: 1,
-            noted: 0,
-            state,
-            incarnation,
-            partitions,
-            more,
-            disk_fault: None,
-            store_fault: None,
-        }))
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            let (node, incarnation) = (NodeId::new("n1"), Incarnation(1));
+            let Request::Standing { from } = request else {
+                return Ok(Response::Hello { cluster: None, node, incarnation });
+            };
+            tokio::time::sleep(CALL_DEADLINE - Duration::from_millis(100)).await;
+            let row = PartitionStanding {
+                partition: from,
+                holder: true,
+                adopted_lsn: None,
+                last_lsn: Lsn(0),
+                step: StepNumber(1),
+                uncovered: 0,
+                recovered: true,
+                voting: true,
+                coverage: Vec::new(),
+            };
+            let (state, partitions) = (NodeState::Serving, vec![row]);
+            let more = from.0 < 60;
+            Ok(Response::Standing(Standing {
+                cluster: None,
+                epoch: 1,
+                noted: 0,
+                state,
+                incarnation,
+                partitions,
+                more,
+                disk_fault: None,
+                store_fault: None,
+            }))
+        })
     }
 }
 
@@ -169,23 +187,29 @@ async fn a_node_that_tells_too_slowly_is_left_out() {
 struct Stranger;
 
 impl Service for Stranger {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        let (cluster, incarnation) = (Some(ClusterId(7)), Incarnation(1));
-        if let Request::Hello { .. } = request {
-            return Ok(Response::Hello { cluster, node: NodeId::new("n1"), incarnation });
-        }
-        Ok(Response::Standing(Standing {
-            cluster,
-            epoch: 50,
-            noted: 50,
-            state: NodeState::Serving,
-            incarnation,
-            partitions: Vec::new(),
-            more: false,
-            disk_fault: None,
-            store_fault: None,
-        }))
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            let (cluster, incarnation) = (Some(ClusterId(7)), Incarnation(1));
+            if let Request::Hello { .. } = request {
+                return Ok(Response::Hello { cluster, node: NodeId::new("n1"), incarnation });
+            }
+            Ok(Response::Standing(Standing {
+                cluster,
+                epoch: 50,
+                noted: 50,
+                state: NodeState::Serving,
+                incarnation,
+                partitions: Vec::new(),
+                more: false,
+                disk_fault: None,
+                store_fault: None,
+            }))
+        })
     }
 }
 

@@ -123,6 +123,7 @@ function show(cluster, metrics, events) {
   document.title = `${cluster.ready ? '' : 'not ready: '}${cluster.process} · Tako`;
   facts(byId('facts'), [
     ['role', cluster.nodes.some((node) => node.id === cluster.process) ? 'node' : 'proxy'],
+    ['version', cluster.version],
     ['health', cluster.health?.text ?? DASH],
     ['deployment', cluster.active_deployment],
     ['consistency', cluster.consistency],

@@ -10,7 +10,8 @@ use super::{Connection, EndedRequest, with_room};
 use crate::{
     memcached::{
         execute::execute_again,
-        request::{Deferred, Outcome, Reply},
+        protocol::Reply,
+        request::{Deferred, Outcome},
         room::ANSWER_COPIES,
     },
     share::{BUSY, WRITE_COPIES},

@@ -6,11 +6,11 @@ use tako_flatbuf::{Condition, Edit, Record};
 
 use super::{
     super::request::{
-        Fields, KEY_BYTES_MAX, Next, Operation, Outcome, Request, delete, expires_at, present_or,
+        Fields, KEY_BYTES_MAX, Operation, Outcome, VERSION_LINE, delete, expires_at, present_or,
         store as store_as, stored,
     },
-    BAD_LINE, ERROR, Words, is_key, number, request, say, slice_of, value_length, write_failure,
-    write_number,
+    BAD_LINE, ERROR, Next, Request, TextReply, Words, is_key, number, request, say, slice_of,
+    value_length, write_failure, write_number,
 };
 
 const BAD_EXPTIME: &[u8] = b"CLIENT_ERROR invalid exptime argument\r\n";
@@ -43,7 +43,7 @@ pub(super) fn removal(line: &Bytes) -> Option<Request> {
     let mut words = Words { line, at: 0 };
     let key = (words.next() == Some(b"set")).then(|| words.next()).flatten().and_then(stored)?;
     let reply = ClassicReply::Written { written: b"", differs: Differs::NotFound, quiet: true };
-    let reply = super::super::request::Reply::Text(super::TextReply::Classic(reply));
+    let reply = TextReply::Classic(reply);
     Some(Request { operations: vec![delete(&key, None)], reply })
 }
 
@@ -99,10 +99,10 @@ pub(super) fn command(name: &[u8], line: &Bytes, now_micros: u64) -> Next {
             // The group's name, with its arguments.
             let group = words.next().map(|word| line.slice(line.len() - words.rest(word)..));
             let group = group.unwrap_or_default();
-            let reply = super::super::request::Reply::Text(super::TextReply::Stats);
+            let reply = TextReply::Stats;
             Next::Stats { group, reply }
         }
-        b"version" => say(super::super::stats::VERSION_LINE),
+        b"version" => say(VERSION_LINE),
         b"verbosity" => match words.next() {
             None => say(ERROR),
             Some(level) if level == b"noreply" || ends_quietly(words) => say(b""),
@@ -129,7 +129,7 @@ fn flush(words: Words<'_>) -> Next {
         [] | [b"0"] => {
             let differs = Differs::NotStored;
             let reply = ClassicReply::Written { written: b"OK\r\n", differs, quiet };
-            Next::Flush(super::super::request::Reply::Text(super::TextReply::Classic(reply)))
+            Next::Flush(TextReply::Classic(reply))
         }
         [delay] if number::<u64>(delay).is_some() => {
             say(b"CLIENT_ERROR flush_all takes no delay here: send it when it is to be done\r\n")
@@ -160,7 +160,7 @@ fn read(line: &Bytes, words: Words<'_>, tokens: bool, expires: Option<u64>) -> N
         (true, Some(_)) => return say(b"END\r\n"),
         _ => {}
     }
-    request(operations, super::TextReply::Classic(ClassicReply::Values { keys, tokens }))
+    request(operations, TextReply::Classic(ClassicReply::Values { keys, tokens }))
 }
 
 fn change(name: &[u8], words: Words<'_>, now_micros: u64) -> Next {
@@ -204,7 +204,7 @@ fn change(name: &[u8], words: Words<'_>, now_micros: u64) -> Next {
 }
 
 fn one(operation: Operation, reply: ClassicReply) -> Next {
-    request(vec![operation], super::TextReply::Classic(reply))
+    request(vec![operation], TextReply::Classic(reply))
 }
 
 /// The key and the length of the first line, if that is `get` of one key in its usual spelling.

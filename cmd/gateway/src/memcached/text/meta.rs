@@ -13,11 +13,10 @@ pub(in super::super) use reply::MetaReply;
 use tako_flatbuf::{Condition, Edit, Marks};
 
 use super::{
-    super::{
-        fetch::Fetch,
-        request::{Fields, Next, Operation, anyway, delete, mark, present_or, store as store_as},
+    super::request::{
+        Fetch, Fields, Operation, anyway, delete, mark, present_or, store as store_as,
     },
-    BAD_DATA, Words, request, say, value_length,
+    BAD_DATA, Next, Words, request, say, value_length,
 };
 
 /// The length of the value that follows `ms`.

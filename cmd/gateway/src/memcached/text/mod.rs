@@ -11,7 +11,10 @@ use tako_flatbuf::Misfit;
 use tako_types::HybridClock;
 
 pub(super) use self::classic::{plain_get, write_plain_get};
-use super::request::{KEY_BYTES_MAX, Next, Outcome, Request};
+use super::request::{KEY_BYTES_MAX, Operation, Outcome};
+
+type Next = super::request::Next<TextReply>;
+type Request = super::request::Request<TextReply>;
 
 /// Longest line. Lines that name keys to read may be longer, because clients put many keys in them.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -182,8 +185,8 @@ fn say(text: &'static [u8]) -> Next {
     Next::Say(Bytes::from_static(text))
 }
 
-fn request(operations: Vec<super::request::Operation>, reply: TextReply) -> Next {
-    Next::Request(Request { operations, reply: super::request::Reply::Text(reply) })
+fn request(operations: Vec<Operation>, reply: TextReply) -> Next {
+    Next::Request(Request { operations, reply })
 }
 
 /// The words of a line, separated by any number of spaces.

@@ -2,7 +2,7 @@
 
 mod summary;
 
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::Args;
 use futures::future::join_all;
@@ -26,6 +26,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const GOSSIP_ROUND: Duration = Duration::from_millis(1_200);
 /// Times that the nodes are asked again while they disagree.
 const REPEATS_MAX: usize = 2;
+const UNREPORTED_VERSION: &str = "0.1.0";
 /// Exit code if the cluster is not whole.
 const NOT_WELL: u8 = 1;
 
@@ -103,12 +104,29 @@ async fn ask(http: &Http, node: &NodeConfig) -> Value {
         Some(own) if said["process"] == node.id.as_str() => {
             let mut own = own.clone();
             own["epoch"] = said["epoch"].clone();
+            // Releases before 0.2.0 report none.
+            own["version"] = said["version"].as_str().unwrap_or(UNREPORTED_VERSION).into();
             own["health"] = said["health"].clone();
             own["configuration_refused"] = said["configuration_refused"].clone();
             own
         }
         _ => silent(format!("another process answers at {address}: {}", said["process"])),
     }
+}
+
+/// The version of the coordinator and the nodes. During an upgrade, it names the processes of each version.
+fn versions(coordinator: &Value, nodes: &[Value]) -> String {
+    let own = (coordinator["version"].as_str().unwrap_or(UNREPORTED_VERSION), coordinator);
+    let answered = nodes.iter().filter_map(|node| Some((node["version"].as_str()?, node)));
+    let mut processes = BTreeMap::<&str, Vec<&str>>::new();
+    for (version, process) in [own].into_iter().chain(answered) {
+        processes.entry(version).or_default().extend(process["id"].as_str());
+    }
+    if processes.len() == 1 {
+        return format!("version {}", own.0);
+    }
+    let each = processes.iter().map(|(version, ids)| format!("{version} on {}", ids.join(", ")));
+    format!("versions: {}", each.collect::<Vec<_>>().join("; "))
 }
 
 fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[Value]) -> String {
@@ -120,6 +138,7 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
         config.partitions,
         coordinator["id"].as_str().unwrap_or("?"),
     );
+    text.push_str(&format!("\n{}", versions(coordinator, nodes)));
     if let Some(phase) = coordinator["migration"]["phase"].as_str() {
         text.push_str(&format!("\nmoving: {phase} (tako migrate status)"));
         let reasons = coordinator["migration"]["waits_for"].as_array().into_iter().flatten();
@@ -164,4 +183,18 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
     text.push('\n');
     text.push_str(&columns(&lines, &[0, 1, 2, 7]));
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn processes_are_named_only_while_their_versions_differ() {
+        let new = |id: &str| json!({"id": id, "version": "0.2.0 (abcdef0)"});
+        let nodes = [new("n1"), new("n2"), json!({"id": "n3", "state": "silent"})];
+        assert_eq!(versions(&new("c1"), &nodes), "version 0.2.0 (abcdef0)");
+        let mixed = versions(&json!({"id": "c1"}), &nodes);
+        assert_eq!(mixed, "versions: 0.1.0 on c1; 0.2.0 (abcdef0) on n1, n2");
+    }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tako_segments::Segments;
 
 use super::meter;
+use crate::allocator;
 use crate::failure::Failure;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -18,7 +19,7 @@ const LARGE_PART: u64 = 128;
 
 /// Does this from now on, for a process that may use `memory` bytes with the SQL processes of `segments`.
 pub(in crate::command) fn tend(memory: u64, segments: &Segments) -> Result<(), Failure> {
-    tako_allocator::return_at_once_from(usize::try_from(memory / LARGE_PART).unwrap_or(usize::MAX));
+    allocator::return_at_once_from(usize::try_from(memory / LARGE_PART).unwrap_or(usize::MAX));
     tokio::spawn(follow_use(memory));
     let watched = segments.watch_memory(memory);
     watched.map_err(|error| Failure::unavailable(format!("cannot start a thread: {error}")))
@@ -28,9 +29,9 @@ pub(in crate::command) fn tend(memory: u64, segments: &Segments) -> Result<(), F
 async fn follow_use(memory: u64) {
     let mut highest = 0;
     while let Some(resident) = meter::resident_bytes() {
-        tako_allocator::purge();
+        allocator::purge();
         highest = resident.max(highest);
-        tako_allocator::allow_huge_pages(are_worth_it(resident, highest, memory));
+        allocator::allow_huge_pages(are_worth_it(resident, highest, memory));
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

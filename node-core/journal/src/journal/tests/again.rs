@@ -5,9 +5,9 @@ use std::{path::Path, sync::Arc};
 use super::{commit_all, core, options, pend};
 use crate::{
     Disk, Writer,
-    disk::read_all,
     fault::{FaultDisk, MemDisk, Op},
     files::path_of,
+    read_all,
 };
 
 /// Fills more files than are kept, then releases all entries but the last. `released` is the number

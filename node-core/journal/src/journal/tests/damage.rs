@@ -8,11 +8,11 @@ use tako_types::{ClusterId, Incarnation, Lsn};
 use super::{core, open, options, pend, reason};
 use crate::{
     Disk, Durable, JournalOptions, Recovered,
-    disk::write_all_at,
     fault::MemDisk,
     files::path_of,
     format::{FileHeader, GroupHeader, GroupKind},
     parse::{Parsed, parse},
+    write_all_at,
 };
 
 const DIR: &str = "/j";

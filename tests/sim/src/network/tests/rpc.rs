@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tako_boxed::boxed;
+use futures::future::BoxFuture;
 use tako_flatbuf::{
     CallHead, Caller, PeerOptions, Peers, Record, RecordHead, Request, Response, RpcError,
     ServeOptions, Service, serve,
@@ -22,19 +22,25 @@ const CALLS: usize = 200;
 struct Echo;
 
 impl Service for Echo {
-    #[boxed]
-    async fn call(&self, _: &Caller, _: &CallHead, request: Request) -> Result<Response, RpcError> {
-        match request {
-            Request::Hello { cluster, .. } => {
-                let (node, incarnation) = (NodeId::new("b"), Incarnation(1));
-                Ok(Response::Hello { cluster, node, incarnation })
+    fn call<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: &'a CallHead,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, RpcError>> {
+        Box::pin(async move {
+            match request {
+                Request::Hello { cluster, .. } => {
+                    let (node, incarnation) = (NodeId::new("b"), Incarnation(1));
+                    Ok(Response::Hello { cluster, node, incarnation })
+                }
+                Request::Get { key, .. } => {
+                    let record = Some(record_of(&key));
+                    Ok(Response::Get { record, step: StepNumber(0), covered: false, voting: true })
+                }
+                _ => Err(RpcError::new(ErrorKind::Invalid, "not here")),
             }
-            Request::Get { key, .. } => {
-                let record = Some(record_of(&key));
-                Ok(Response::Get { record, step: StepNumber(0), covered: false, voting: true })
-            }
-            _ => Err(RpcError::new(ErrorKind::Invalid, "not here")),
-        }
+        })
     }
 }
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use tako_types::StoredKey;
 
 use super::super::{
-    super::request::{Next, expires_at, stored},
-    BAD_LINE, Words, number, say, slice_of,
+    super::request::{expires_at, stored},
+    BAD_LINE, Next, Words, number, say, slice_of,
 };
 
 /// Flags of all meta commands. P and L are for proxies between client and server.

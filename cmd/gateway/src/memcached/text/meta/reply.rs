@@ -5,7 +5,7 @@ use tako_flatbuf::Record;
 
 use super::{
     super::{
-        super::{fetch::FetchedItem, request::Outcome},
+        super::request::{FetchedItem, Outcome},
         write_failure, write_number,
     },
     arguments::Flag,

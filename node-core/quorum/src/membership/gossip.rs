@@ -1,0 +1,197 @@
+//! The gossip loop. Each second this process sends its state to every node of the configuration and
+//! gets theirs: state, epoch, clock, incarnation, and the status of each partition they hold.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use tako_flatbuf::{GossipState, NodeState, Request, Response};
+use tako_types::{Incarnation, NodeId};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::SILENT_AFTER;
+use crate::{replica_client::ReplicaClient, replication::QuorumClient};
+
+const EVERY: Duration = Duration::from_secs(1);
+const DEADLINE: Duration = Duration::from_secs(1);
+/// Peers called at one time.
+const AT_ONCE: usize = 32;
+/// Time between the calls of a round; see [`turn_of`].
+const GAP: Duration = Duration::from_millis(5);
+/// Longest time until the last call of a round begins.
+const SPREAD_MAX: Duration = Duration::from_millis(100);
+
+/// The time from the start of a regular round of `count` calls to the one with this rank. Calls at one moment would
+/// keep all nodes busy at once, and a request that needs most of them would wait.
+#[must_use]
+pub fn turn_of(rank: usize, count: usize) -> Duration {
+    let short = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    GAP.min(SPREAD_MAX / short(count).max(1)) * short(rank)
+}
+
+/// See the module.
+pub struct Gossiper {
+    replica_client: Arc<ReplicaClient>,
+    serving: Arc<QuorumClient>,
+    /// Nodes at whose address another process answers; each was logged once.
+    strangers: Mutex<BTreeSet<NodeId>>,
+    /// Nodes that answered before and are silent now, with the time of their last answer.
+    silent: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl Gossiper {
+    /// Gossips for the process that serves by `serving`.
+    #[must_use]
+    pub fn new(serving: Arc<QuorumClient>) -> Self {
+        Self {
+            replica_client: serving.replica_client().clone(),
+            serving,
+            strangers: Mutex::default(),
+            silent: Mutex::default(),
+        }
+    }
+
+    /// Runs until the shutdown.
+    pub async fn run(self, shutdown: CancellationToken) {
+        let mut ticks = interval(EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // Requests may wait for the first round.
+        let mut is_spread = false;
+        loop {
+            tokio::select! {
+                () = shutdown.cancelled() => return,
+                _ = ticks.tick() => self.exchange_all(is_spread).await,
+            }
+            is_spread = true;
+        }
+    }
+
+    /// Exchanges states with every node once.
+    pub async fn round(&self) {
+        self.exchange_all(false).await;
+    }
+
+    async fn exchange_all(&self, is_spread: bool) {
+        // A jump of the clock shows only against an earlier reading.
+        let _ = self.replica_client.passed_micros(self.serving.clock().now_micros());
+        let current = self.replica_client.config.current();
+        let nodes: Vec<NodeId> = current
+            .nodes()
+            .map(|node| node.id.clone())
+            .filter(|node| !self.replica_client.is_local(node))
+            .collect();
+        let (begun, count) = (Instant::now(), nodes.len());
+        stream::iter(nodes.into_iter().enumerate())
+            .for_each_concurrent(AT_ONCE, |(rank, node)| async move {
+                if is_spread && 0 < rank {
+                    sleep_until(begun + turn_of(rank, count)).await;
+                }
+                self.exchange(&node).await;
+            })
+            .await;
+        self.tell_who_is_silent();
+        if let Some(offset) = self.replica_client.membership.clock_offset_micros() {
+            self.serving.set_clock_offset(offset);
+        }
+    }
+
+    /// Logs once that a node is silent, and once that it answers again. The list of events shows both later.
+    fn tell_who_is_silent(&self) {
+        let (current, mut silent) = (self.replica_client.config.current(), self.silent.lock());
+        silent.retain(|node, since| {
+            let (is_back, is_gone) =
+                (self.replica_client.membership.is_live(node), current.node(node).is_none());
+            if is_back {
+                tracing::info!("{node} answers again after {} s", since.elapsed().as_secs());
+            }
+            !is_back && !is_gone
+        });
+        for node in
+            current.nodes().map(|node| &node.id).filter(|node| !self.replica_client.is_local(node))
+        {
+            // A node that is leaving has reported that itself.
+            let heard = self.replica_client.membership.with(node, |peer| {
+                let leaves = peer.state == NodeState::Draining;
+                (!leaves && SILENT_AFTER < peer.heard.elapsed()).then_some(peer.heard)
+            });
+            if let Some(heard) = heard.flatten()
+                && !silent.contains_key(node)
+            {
+                tracing::warn!(health = self.serving.health().text(), "{node} does not answer");
+                silent.insert(node.clone(), heard);
+            }
+        }
+    }
+
+    async fn exchange(&self, node: &NodeId) {
+        let clock = self.serving.clock();
+        let (sent, sent_at) = (clock.now_micros(), Instant::now());
+        let request = Request::Gossip(self.own_state());
+        let state = match self.replica_client.call(node, DEADLINE, request).await {
+            Ok(Response::Gossip(state)) => state,
+            _ => {
+                self.replica_client.membership.on_failure(node);
+                if let Some(stranger) = self.replica_client.stranger_at(node)
+                    && self.strangers.lock().insert(node.clone())
+                {
+                    tracing::error!(%node, "{stranger}; it gets no requests");
+                }
+                return;
+            }
+        };
+        self.strangers.lock().remove(node);
+        let half_trip = u64::try_from(sent_at.elapsed().as_micros() / 2).unwrap_or(u64::MAX);
+        let here = sent.saturating_add(half_trip);
+        let offset =
+            i64::try_from(i128::from(state.clock_micros) - i128::from(here)).unwrap_or(i64::MAX);
+        if let Some(local) = self.replica_client.local() {
+            let mut known = state.known.clone();
+            known.push((state.node.clone(), state.incarnation));
+            if let Err(error) = local.remember(&known).await {
+                tracing::error!("{}", error.message);
+                return;
+            }
+        }
+        let theirs = state.epoch.number;
+        self.replica_client.membership.on_gossip(state, Some(offset));
+        if theirs > self.replica_client.config.epoch().number {
+            self.replica_client.fetch_configuration(node).await;
+        }
+    }
+
+    fn own_state(&self) -> GossipState {
+        if let Some(state) = self.replica_client.local().and_then(|local| local.gossip_state()) {
+            return state;
+        }
+        GossipState {
+            node: self.replica_client.me.clone(),
+            incarnation: Incarnation(0),
+            state: NodeState::Serving,
+            clock_micros: self.serving.clock().now_micros(),
+            epoch: self.replica_client.config.epoch(),
+            load: 0,
+            known: Vec::new(),
+            partitions: Vec::new(),
+            heard: Vec::new(),
+            http_port: self.replica_client.http_port(),
+            disk_fault: None,
+            store_fault: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_of_a_round_take_turns_within_a_bound() {
+        assert_eq!([0, 1, 2].map(|rank| turn_of(rank, 3)), [Duration::ZERO, GAP, 2 * GAP]);
+        assert!(turn_of(998, 1_000) < turn_of(999, 1_000) && turn_of(999, 1_000) < SPREAD_MAX);
+    }
+}

@@ -1,0 +1,322 @@
+//! The state of the other nodes, known from gossip and from this process's own calls.
+//!
+//! Owns no sockets: the gossip loop (`gossip.rs`) and callers report what they saw. A node is
+//! *live* from its first answer until a call fails. A failed call costs one request one timeout;
+//! later requests ask other nodes first. Invariant: `known` incarnations never go back.
+
+mod cluster;
+mod gossip;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+pub use cluster::cluster_of_nodes;
+pub use gossip::{Gossiper, turn_of};
+use parking_lot::Mutex;
+use tako_flatbuf::{GossipState, NodeState, PartitionGossip};
+use tako_types::{Epoch, Incarnation, Latency, NodeId, PartitionId, StepNumber};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// A peer not heard from for this long is not live.
+const SILENT_AFTER: Duration = Duration::from_secs(4);
+/// Limit of remembered proxies.
+const PROXIES_MAX: usize = 1_024;
+/// Failed calls in a row after which a peer is asked last.
+const FAILURES_SUSPECT: u32 = 1;
+
+/// The known state of one node.
+#[derive(Debug, Clone)]
+pub struct PeerStatus {
+    /// State that it last reported.
+    pub state: NodeState,
+    /// Data folder that it last reported.
+    pub incarnation: Incarnation,
+    /// Configuration that it last reported.
+    pub epoch: Epoch,
+    /// Its clock minus ours, in microseconds, corrected by half the round trip.
+    pub clock_offset_micros: i64,
+    /// Its clock in its last gossip, in microseconds since the Unix epoch.
+    pub clock_micros: u64,
+    /// The reason why its disk takes no writes, as it last reported.
+    pub disk_fault: Option<String>,
+    /// The reason why its requests to the object store fail, as it last reported.
+    pub store_fault: Option<String>,
+    /// The nodes that had answered it lately, as it last reported; `None` if its release does not tell.
+    pub hears: Option<BTreeSet<NodeId>>,
+    /// Time since which it reports this configuration.
+    pub(crate) epoch_since: Instant,
+    /// Time since which it is heard without a gap.
+    heard_since: Instant,
+    /// When it last answered a call of this process. Its own calls count only for `heard`.
+    reached: Option<Instant>,
+    /// When it last answered.
+    pub heard: Instant,
+    /// Calls that failed since its last answer.
+    pub failures: u32,
+    /// Status of its partitions, as it last reported.
+    pub partitions: HashMap<PartitionId, PartitionGossip>,
+    /// Steps of partitions that its answers have shown since then.
+    answered_at: HashMap<PartitionId, StepNumber>,
+    /// Latency of its answers to calls that clients wait for.
+    pub calls: Arc<Latency>,
+}
+
+impl PeerStatus {
+    /// True if it was heard of lately, and few calls to it have failed in a row.
+    pub fn is_live(&self) -> bool {
+        self.failures < FAILURES_SUSPECT && self.heard.elapsed() < SILENT_AFTER
+    }
+
+    /// True if it has answered a call of this process lately.
+    pub(crate) fn is_reached(&self) -> bool {
+        self.reached.is_some_and(|at| at.elapsed() < SILENT_AFTER)
+    }
+
+    /// True if it has run with its configuration for so long that all other nodes must have called it.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.state == NodeState::Serving
+            && SILENT_AFTER <= self.heard_since.max(self.epoch_since).elapsed()
+    }
+}
+
+/// False if the list of heard nodes may be empty only because the sender's release has none. That release
+/// sends no port either.
+#[must_use]
+pub fn tells_heard(state: &GossipState) -> bool {
+    !state.heard.is_empty() || state.http_port != 0
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Membership {
+    peers: Mutex<BTreeMap<NodeId, PeerStatus>>,
+    /// Nodes that never reported their state and did not answer the last call.
+    silent: Mutex<BTreeSet<NodeId>>,
+    known: Mutex<BTreeMap<NodeId, Incarnation>>,
+    /// Proxies that reported lately: the address where clients reach them, and the time of the report.
+    proxies: Mutex<BTreeMap<NodeId, (String, Instant)>>,
+}
+
+impl Membership {
+    /// Stores the state that a node reported. `offset_micros` is its clock's offset, which is measured if the
+    /// state is the answer to a call of this process.
+    pub fn on_gossip(&self, state: GossipState, offset_micros: Option<i64>) {
+        for (node, incarnation) in &state.known {
+            self.learn(node, *incarnation);
+        }
+        if state.incarnation.0 > 0 {
+            self.learn(&state.node, state.incarnation);
+        }
+        self.silent.lock().remove(&state.node);
+        let mut peers = self.peers.lock();
+        let old = peers.get(&state.node);
+        let old_offset = old.map_or(0, |peer| peer.clock_offset_micros);
+        let calls = old.map(|peer| peer.calls.clone()).unwrap_or_default();
+        let now = Instant::now();
+        let reached = offset_micros.map(|_| now).or(old.and_then(|peer| peer.reached));
+        let running =
+            old.filter(|peer| peer.heard.elapsed() < SILENT_AFTER && peer.state == state.state);
+        let heard_since = running.map_or(now, |peer| peer.heard_since);
+        let epoch_since =
+            running.filter(|peer| peer.epoch == state.epoch).map_or(now, |peer| peer.epoch_since);
+        let hears =
+            tells_heard(&state).then(|| state.heard.into_iter().map(|(node, _)| node).collect());
+        peers.insert(
+            state.node,
+            PeerStatus {
+                state: state.state,
+                incarnation: state.incarnation,
+                epoch: state.epoch,
+                clock_offset_micros: offset_micros.unwrap_or(old_offset),
+                clock_micros: state.clock_micros,
+                disk_fault: state.disk_fault,
+                store_fault: state.store_fault,
+                hears,
+                epoch_since,
+                heard_since,
+                reached,
+                heard: now,
+                failures: 0,
+                partitions: state.partitions.into_iter().map(|p| (p.partition, p)).collect(),
+                answered_at: HashMap::new(),
+                calls,
+            },
+        );
+    }
+
+    /// Notes that the node answered a call, successfully or not. `asked` is when the call was sent,
+    /// if a client waited for it.
+    pub fn on_answer(&self, node: &NodeId, asked: Option<Instant>) {
+        if let Some(peer) = self.peers.lock().get_mut(node) {
+            peer.heard = Instant::now();
+            peer.reached = Some(peer.heard);
+            peer.failures = 0;
+            if let Some(asked) = asked {
+                peer.calls.record(peer.heard.duration_since(asked), true);
+            }
+        }
+        self.silent.lock().remove(node);
+    }
+
+    /// Notes that a call to the node timed out or its connection broke.
+    pub fn on_failure(&self, node: &NodeId) {
+        match self.peers.lock().get_mut(node) {
+            Some(peer) => peer.failures = peer.failures.saturating_add(1),
+            // The node was down before this process started. It counts as failing, like a known
+            // node that fails.
+            None => drop(self.silent.lock().insert(node.clone())),
+        }
+    }
+
+    /// The known state of a node.
+    pub fn peer(&self, node: &NodeId) -> Option<PeerStatus> {
+        self.peers.lock().get(node).cloned()
+    }
+
+    /// Nodes that answered this process lately, with the milliseconds since then. A node that only calls it is
+    /// not among them, because it gets no requests.
+    pub fn heard(&self) -> Vec<(NodeId, u32)> {
+        let peers = self.peers.lock();
+        let heard = peers.iter().filter_map(|(id, peer)| Some((id, peer.reached?.elapsed())));
+        let lately = heard.filter(|(_, ago)| *ago < SILENT_AFTER);
+        lately.map(|(id, ago)| (id.clone(), u32::try_from(ago.as_millis()).unwrap_or(0))).collect()
+    }
+
+    /// Notes the address where clients reach a proxy.
+    pub fn on_proxy(&self, proxy: NodeId, address: String) {
+        let mut proxies = self.proxies.lock();
+        proxies.retain(|_, (_, heard)| heard.elapsed() < SILENT_AFTER);
+        if proxies.len() < PROXIES_MAX || proxies.contains_key(&proxy) {
+            proxies.insert(proxy, (address, Instant::now()));
+        }
+    }
+
+    /// Proxies that reported lately, with the addresses where clients reach them.
+    pub fn proxies(&self) -> Vec<(NodeId, String)> {
+        let proxies = self.proxies.lock();
+        let living = proxies.iter().filter(|(_, (_, heard))| heard.elapsed() < SILENT_AFTER);
+        living.map(|(id, (address, _))| (id.clone(), address.clone())).collect()
+    }
+
+    /// All nodes that ever reported their state.
+    pub fn all(&self) -> Vec<(NodeId, PeerStatus)> {
+        self.peers.lock().iter().map(|(id, status)| (id.clone(), status.clone())).collect()
+    }
+
+    /// Reads a part of a node's state without copying the rest.
+    pub fn with<T>(&self, node: &NodeId, read: impl FnOnce(&PeerStatus) -> T) -> Option<T> {
+        self.peers.lock().get(node).map(read)
+    }
+
+    /// The latest step of a partition that a node has reported, or shown in an answer.
+    pub fn step_seen(&self, node: &NodeId, p: PartitionId) -> Option<StepNumber> {
+        let told = |peer: &PeerStatus| peer.partitions.get(&p).map(|told| told.step);
+        self.with(node, |peer| told(peer).max(peer.answered_at.get(&p).copied())).flatten()
+    }
+
+    /// Notes the step of a partition that a node's answer showed. This is newer than the last gossip.
+    pub fn on_step_seen(&self, node: &NodeId, p: PartitionId, step: StepNumber) {
+        if let Some(peer) = self.peers.lock().get_mut(node) {
+            let answered = peer.answered_at.entry(p).or_default();
+            *answered = step.max(*answered);
+        }
+    }
+
+    /// True if the node answers at present.
+    pub fn is_live(&self, node: &NodeId) -> bool {
+        self.with(node, PeerStatus::is_live).unwrap_or(false)
+    }
+
+    /// Live nodes that reported this configuration or a later one.
+    pub fn live_with_epoch(&self, number: u64) -> Vec<NodeId> {
+        let peers = self.peers.lock();
+        let have = peers.iter().filter(|(_, peer)| peer.is_live() && number <= peer.epoch.number);
+        have.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Rank of a node for reads, best first: 0 live and voting, 1 live, 2 unknown, 3 failing.
+    pub fn read_rank(&self, node: &NodeId) -> u8 {
+        self.with(node, |peer| match (peer.is_live(), peer.state) {
+            (true, NodeState::Serving | NodeState::Draining) => 0,
+            (true, _) => 1,
+            (false, _) => 3,
+        })
+        .unwrap_or_else(|| if self.silent.lock().contains(node) { 3 } else { 2 })
+    }
+
+    /// The newest incarnation known of a node.
+    pub fn incarnation(&self, node: &NodeId) -> Option<Incarnation> {
+        self.known.lock().get(node).copied()
+    }
+
+    /// Remembers an incarnation; `true` if it was new.
+    pub fn learn(&self, node: &NodeId, incarnation: Incarnation) -> bool {
+        let mut known = self.known.lock();
+        match known.get_mut(node) {
+            Some(old) if *old >= incarnation => false,
+            Some(old) => {
+                *old = incarnation;
+                true
+            }
+            None => {
+                known.insert(node.clone(), incarnation);
+                true
+            }
+        }
+    }
+
+    /// All known incarnations.
+    pub fn known(&self) -> Vec<(NodeId, Incarnation)> {
+        self.known.lock().iter().map(|(node, inc)| (node.clone(), *inc)).collect()
+    }
+
+    /// Incarnations known of some nodes.
+    pub fn known_of<'a>(
+        &self,
+        nodes: impl IntoIterator<Item = &'a NodeId>,
+    ) -> Vec<(NodeId, Incarnation)> {
+        let known = self.known.lock();
+        nodes
+            .into_iter()
+            .filter_map(|node| known.get(node).map(|inc| (node.clone(), *inc)))
+            .collect()
+    }
+
+    /// Hash of a result of [`Self::known_of`]; the same in every process.
+    pub fn digest(known: &[(NodeId, Incarnation)]) -> u64 {
+        let add = |digest, (node, incarnation): &(NodeId, Incarnation)| {
+            xxh3_64_with_seed(node.as_str().as_bytes(), digest ^ incarnation.0)
+        };
+        known.iter().fold(0, add)
+    }
+
+    /// The time that a node reported last, if it was heard lately.
+    pub fn clock_micros(&self, node: &NodeId) -> Option<u64> {
+        self.with(node, |peer| (peer.heard.elapsed() < SILENT_AFTER).then_some(peer.clock_micros))?
+    }
+
+    /// Median offset of the nodes' clocks from this process's clock, in microseconds. This clock
+    /// counts too, with 0. Of two middle offsets the smaller one counts. `None` without peers.
+    pub fn clock_offset_micros(&self) -> Option<i64> {
+        let peers = self.peers.lock();
+        let mut offsets: Vec<i64> = peers
+            .values()
+            .filter(|peer| peer.heard.elapsed() < SILENT_AFTER && peer.incarnation.0 > 0)
+            .map(|peer| peer.clock_offset_micros)
+            .collect();
+        if offsets.is_empty() {
+            return None;
+        }
+        offsets.push(0);
+        offsets.sort_unstable();
+        let middle = &offsets[(offsets.len() - 1) / 2..=offsets.len() / 2];
+        middle.iter().copied().min_by_key(|offset| offset.unsigned_abs())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,321 @@
+//! The cluster's health as this process sees it: everything that keeps a node from its work, the number of
+//! nodes that may still fail, and partitions that refuse requests.
+//!
+//! Invariant: the state is `whole` only if the text names no trouble.
+
+use std::time::Duration;
+
+use tako_types::{
+    NodeId, PartitionId,
+    config::{Placement, Published, Quorum},
+    limits::CLOCK_DRIFT_MAX,
+};
+use tokio::time::Instant;
+
+use super::QuorumClient;
+use crate::membership::PeerStatus;
+
+/// Time for a node to adopt a configuration that another one has.
+const ADOPTED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The health of the cluster; see the module.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Health {
+    /// Nodes that do not answer, and for how long; `None` if they never answered.
+    pub silent: Vec<(NodeId, Option<Duration>)>,
+    /// Nodes that answer but do not serve yet, or no longer.
+    pub not_serving: Vec<NodeId>,
+    /// Nodes whose disk takes no writes, with the reason.
+    pub disk_faults: Vec<(NodeId, String)>,
+    /// Nodes that cannot use the object store, with the reason.
+    pub store_faults: Vec<(NodeId, String)>,
+    /// Processes with the serving nodes that do not answer them.
+    pub unreached: Vec<(NodeId, Vec<NodeId>)>,
+    /// Further troubles in words: wrong clocks, old configurations, missing copies.
+    pub others: Vec<String>,
+    /// Number of nodes, whichever they are, that may still fail before a request is refused.
+    pub spare: usize,
+    /// Partitions that lack a quorum.
+    pub refusing: usize,
+    /// Number of all partitions.
+    pub partitions: usize,
+    /// The replicas that the first of the refusing partitions lacks.
+    pub missing: Option<String>,
+    /// The action that ends an outage by silent nodes.
+    pub cure: Option<String>,
+}
+
+impl Health {
+    /// The state in one word: `whole`, `degraded` or `outage`.
+    #[must_use]
+    pub fn state(&self) -> &'static str {
+        match (self.refusing, self.troubles().is_empty()) {
+            (0, true) => "whole",
+            (0, false) => "degraded",
+            _ => "outage",
+        }
+    }
+
+    /// All troubles in words.
+    #[must_use]
+    pub fn troubles(&self) -> Vec<String> {
+        let silent = self.silent.iter().map(|(node, since)| match since {
+            Some(since) => format!("{node} silent for {} s", since.as_secs()),
+            None => format!("{node} not heard of yet"),
+        });
+        let starting = self.not_serving.iter().map(|node| format!("{node} does not serve yet"));
+        let absent: Vec<String> = silent.chain(starting).collect();
+        let absent = (!absent.is_empty()).then(|| absent.join(", "));
+        let disks =
+            self.disk_faults.iter().map(|(node, why)| format!("{node} takes no writes: {why}"));
+        // The reasons differ only in details.
+        let store = self.store_faults.first().map(|(_, why)| {
+            let nodes = names(self.store_faults.iter().map(|(node, _)| node));
+            format!("{nodes} cannot use the object store: {why}; restore it, and restart no node meanwhile")
+        });
+        let links =
+            self.unreached.iter().map(|(from, to)| format!("{from} does not reach {}", names(to)));
+        absent
+            .into_iter()
+            .chain(disks)
+            .chain(store)
+            .chain(links)
+            .chain(self.others.clone())
+            .collect()
+    }
+
+    /// The state in one line, for people.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let troubles = self.troubles();
+        let spare = match self.spare {
+            0 => "no further node may be lost".to_owned(),
+            1 => "one more node may be lost".to_owned(),
+            more => format!("{more} more nodes may be lost"),
+        };
+        match (self.state(), &self.missing) {
+            ("whole", _) if self.spare == 0 => "whole: no node may be lost".to_owned(),
+            ("whole", _) => format!("whole: {}", spare.replace("more node", "node")),
+            ("degraded", _) => format!("degraded: {}; {spare}", troubles.join("; ")),
+            (_, missing) => {
+                let missing = missing.as_deref().unwrap_or("too few replicas");
+                let (refusing, all) = (self.refusing, self.partitions);
+                let text =
+                    format!("outage: {refusing} of {all} partitions refuse requests: {missing}");
+                let parts: Vec<String> =
+                    [text].into_iter().chain(troubles).chain(self.cure.clone()).collect();
+                parts.join("; ")
+            }
+        }
+    }
+}
+
+impl QuorumClient {
+    /// The cluster's health now.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let replica_client = self.replica_client();
+        let current = replica_client.config.current();
+        let mut health = Health {
+            partitions: current.config.partitions as usize,
+            unreached: self.unreached(&current),
+            ..Health::default()
+        };
+        for node in current.nodes().map(|node| &node.id) {
+            if !replica_client.is_local(node) && !replica_client.membership.is_live(node) {
+                let heard =
+                    replica_client.membership.with(node, |peer| Instant::now() - peer.heard);
+                health.silent.push((node.clone(), heard));
+                continue;
+            }
+            health.not_serving.extend((!self.votes(node)).then(|| node.clone()));
+            health.disk_faults.extend(self.disk_fault(node).map(|why| (node.clone(), why)));
+            health.store_faults.extend(self.store_fault(node).map(|why| (node.clone(), why)));
+        }
+        health.others.extend(self.wrong_clocks(&current));
+        health.others.extend(self.old_configurations(&current));
+        health.others.extend(missing_copies(&current));
+        let mut spare = usize::MAX;
+        for p in current.partitions() {
+            let needs: Needs = (Quorum::least_of_read, Quorum::least_of_written);
+            match spare_of(p, current.placement(p), needs, |node| self.serves(node)) {
+                Ok(more) => spare = spare.min(more),
+                Err(lacks) => {
+                    health.refusing += 1;
+                    health.missing.get_or_insert(lacks);
+                }
+            }
+        }
+        if health.refusing > 0 {
+            health.cure = cure(&current, &health.silent);
+        } else if spare != usize::MAX {
+            // A process that does not reach a node has one replica less than it seems here.
+            health.spare = spare.saturating_sub(usize::from(!health.unreached.is_empty()));
+        }
+        health
+    }
+
+    /// The reason why a node's disk takes no writes, as it last reported.
+    #[must_use]
+    pub fn disk_fault(&self, node: &NodeId) -> Option<String> {
+        match self.replica_client.local_as(node) {
+            Some(local) => local.disk_fault(),
+            None => self.replica_client.membership.with(node, |peer| peer.disk_fault.clone())?,
+        }
+    }
+
+    /// The reason why a node cannot use the object store, as it last reported.
+    #[must_use]
+    pub fn store_fault(&self, node: &NodeId) -> Option<String> {
+        match self.replica_client.local_as(node) {
+            Some(local) => local.store_fault(),
+            None => self.replica_client.membership.with(node, |peer| peer.store_fault.clone())?,
+        }
+    }
+
+    /// Reads something of each other node that answers.
+    fn of_peers<T>(
+        &self,
+        current: &Published,
+        read: impl Fn(&NodeId, &PeerStatus) -> Option<T>,
+    ) -> Vec<T> {
+        let client = &self.replica_client;
+        let others = current.nodes().map(|node| &node.id).filter(|id| !client.is_local(id));
+        let live =
+            |id| client.membership.with(id, |peer| peer.is_live().then(|| read(id, peer))?)?;
+        others.filter_map(live).collect()
+    }
+
+    /// Broken links between nodes that all answer this process, or call it.
+    fn unreached(&self, current: &Published) -> Vec<(NodeId, Vec<NodeId>)> {
+        let me = &self.replica_client.me;
+        let is_settled = |peer: &PeerStatus| peer.is_settled() && peer.epoch == current.epoch;
+        let mut settled = self.of_peers(current, |id, peer| is_settled(peer).then(|| id.clone()));
+        settled.extend(
+            (self.replica_client.is_local(me) && current.node(me).is_some()).then(|| me.clone()),
+        );
+        let mut all = self.of_peers(current, |id, peer| {
+            let hears = peer.hears.as_ref().filter(|_| is_settled(peer))?;
+            let lacks = settled.iter().filter(|other| *other != id && !hears.contains(*other));
+            Some((id.clone(), lacks.cloned().collect::<Vec<_>>()))
+        });
+        let own = self.of_peers(current, |id, peer| {
+            (is_settled(peer) && !peer.is_reached()).then(|| id.clone())
+        });
+        all.push((me.clone(), own));
+        all.retain(|(_, nodes)| !nodes.is_empty());
+        all
+    }
+
+    /// Processes that refuse writes, because their clock is far off.
+    fn wrong_clocks(&self, current: &Published) -> Vec<String> {
+        if let Err(error) = self.check_clock() {
+            return vec![error.to_string()];
+        }
+        self.of_peers(current, |id, peer| {
+            let offset = Duration::from_micros(peer.clock_offset_micros.unsigned_abs());
+            (CLOCK_DRIFT_MAX / 2 < offset)
+                .then(|| format!("the clock of {id} is off by {} s; set it", offset.as_secs()))
+        })
+    }
+
+    /// Processes that refuse requests, because they do not adopt a configuration that a node has.
+    fn old_configurations(&self, current: &Published) -> Vec<String> {
+        let kept = |_: &NodeId, peer: &PeerStatus| {
+            (ADOPTED_WITHIN <= peer.epoch_since.elapsed()).then_some(peer.epoch.number)
+        };
+        let newest = self.of_peers(current, kept).into_iter().max().unwrap_or(0);
+        let behind = |id: &NodeId, number: u64| {
+            (number < newest).then(|| {
+                format!("{id} stays at configuration {number} instead of {newest}; see its log")
+            })
+        };
+        let mut all = self.of_peers(current, |id, peer| behind(id, kept(id, peer)?));
+        all.extend(behind(&self.replica_client.me, current.epoch.number));
+        all
+    }
+}
+
+/// The trouble of a deployment with `buckets: join` that has fewer nodes than it should have copies.
+fn missing_copies(current: &Published) -> Option<String> {
+    let active = current.config.active_deployment();
+    let (wanted, kept) = (active.automatic.copies?, active.buckets_per_key);
+    (kept < wanted && !current.is_asleep()).then(|| {
+        format!(
+            "only {kept} of {wanted} copies: start {} more with `tako node --join`",
+            wanted - kept
+        )
+    })
+}
+
+/// The action that ends an outage by these silent nodes.
+fn cure(current: &Published, silent: &[(NodeId, Option<Duration>)]) -> Option<String> {
+    let nodes = silent.iter().map(|(node, _)| node);
+    let instead = match nodes.clone().any(|node| current.token_of(node).is_some()) {
+        true => "a new node with --join and --accept-loss",
+        false => "its node with --accept-loss",
+    };
+    (!silent.is_empty() && !current.is_asleep()).then(|| {
+        format!(
+            "start {} again; if a disk is lost, start {instead}, which may lose recent writes",
+            names(nodes)
+        )
+    })
+}
+
+fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    nodes.into_iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+}
+
+/// Replicas that are needed in the set that reads use, and in the set that a migration also writes.
+pub(super) type Needs = (fn(&Quorum) -> usize, fn(&Quorum) -> usize);
+
+/// Number of a partition's replicas that may still fail before fewer serve than are needed.
+///
+/// # Errors
+/// A text that says which replicas are missing already.
+pub(super) fn spare_of(
+    p: PartitionId,
+    placement: &Placement,
+    (of_read, of_written): Needs,
+    serves: impl Fn(&NodeId) -> bool,
+) -> Result<usize, String> {
+    let read = (&placement.read, of_read(&placement.read.quorum));
+    let also = placement.also_write.as_ref().map(|set| (set, of_written(&set.quorum)));
+    let mut least = usize::MAX;
+    for (set, need) in std::iter::once(read).chain(also) {
+        let serving = set.nodes.iter().filter(|node| serves(node)).count();
+        if serving < need {
+            return Err(format!(
+                "partition {p}: {serving} of its replicas {} serve, {need} are needed",
+                names(&set.nodes)
+            ));
+        }
+        least = least.min(serving - need);
+    }
+    Ok(least)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Health;
+
+    #[test]
+    fn a_line_says_who_is_missing_and_what_the_next_loss_would_mean() {
+        let whole = Health { spare: 1, partitions: 256, ..Health::default() };
+        assert_eq!(whole.text(), "whole: one node may be lost");
+        let silent = vec![("n3".into(), Some(Duration::from_millis(34_200)))];
+        let degraded = Health { silent, spare: 0, ..whole.clone() };
+        assert_eq!(degraded.text(), "degraded: n3 silent for 34 s; no further node may be lost");
+        let missing =
+            Some("partition 3: 1 of its replicas n1, n2, n3 serve, 2 are needed".to_owned());
+        let outage = Health { refusing: 12, missing, ..degraded };
+        assert_eq!(outage.state(), "outage");
+        assert!(
+            outage.text().starts_with("outage: 12 of 256 partitions refuse requests: partition 3")
+        );
+        assert!(outage.text().ends_with("; n3 silent for 34 s"), "{}", outage.text());
+    }
+}

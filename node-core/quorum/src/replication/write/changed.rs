@@ -1,0 +1,143 @@
+//! A plain write that met a conditional write of its key. It ends like a conditional write without
+//! a condition.
+//!
+//! Replicas may hold the plain write under the version that it was sent with. There are two cases:
+//! - The conditional write saw it. If the plain write got a version above that, it would happen twice.
+//!   Example: a `DELETE` releases a lock, another client takes the lock, and the `DELETE` releases it again.
+//! - The conditional write did not see it. Then the plain write would be lost below the other record.
+//!
+//! So a majority first promises and shows its records. The record of a conditional write names the
+//! plain write that it goes back to ([`Record::root`]), which tells the two cases apart.
+
+use tako_flatbuf::Record;
+use tako_types::{Version, limits::CHANGE_TRIES_MAX};
+use tokio::time::{sleep, timeout_at};
+
+use super::{
+    OVERTAKEN, RetryPolicy, VersionSource, Write, Written,
+    count::{AckCount, WriteOutcome},
+};
+use crate::replication::{
+    QuorumClient, RequestError,
+    change::{AcceptOutcome, MajorityRecord, PAUSE_MIN, PromiseRound, give_way},
+    quorum::OnNewer,
+    request_context::RequestContext,
+};
+
+/// The write as it was sent when it met the conditional one.
+pub(super) struct Sent<'a> {
+    pub(super) write: &'a Write,
+    pub(super) version: Version,
+    /// The version of the conditional write, as far as it is known.
+    pub(super) newest: Version,
+}
+
+impl QuorumClient {
+    /// Makes the write exactly once. If a conditional write was based on it, it is done already.
+    pub(super) async fn put_beside_changes(
+        &self,
+        sent: Sent<'_>,
+        context: RequestContext,
+        retry: &mut RetryPolicy,
+    ) -> Result<Written, RequestError> {
+        // Boxed, because most writes meet no conditional write and do not need it.
+        let put = Box::pin(self.put_by_ballots(sent, context, retry));
+        put.await.map_err(|error| match error {
+            // Replicas may hold the write from before.
+            RequestError::TooFewVotes { got, need, reason } => {
+                RequestError::TooFewAcks { got, need, reason }
+            }
+            error => error,
+        })
+    }
+
+    /// Tries one ballot after the other, as a conditional write does.
+    async fn put_by_ballots(
+        &self,
+        Sent { write, version, newest }: Sent<'_>,
+        mut context: RequestContext,
+        retry: &mut RetryPolicy,
+    ) -> Result<Written, RequestError> {
+        let Ok(_turn) = timeout_at(context.until, self.key_locks.of(&write.key)).await else {
+            return Err(RequestError::Contended);
+        };
+        // Versions under which replicas may hold this write.
+        let mut own = vec![version];
+        let mut below = newest.max(version);
+        let mut pause = PAUSE_MIN;
+        let mut tries = 0..CHANGE_TRIES_MAX;
+        while tries.next().is_some() {
+            let ballot = self.above(below).await?;
+            below = ballot;
+            match self.prepare_all(&context, &write.key, ballot).await {
+                Ok(PromiseRound::Promised(held)) => {
+                    below = below.max(held.version());
+                    let root = held.record.as_ref().and_then(Record::root);
+                    if root.is_some_and(|root| own.contains(&root)) {
+                        if self.stays(&held, write, &context).await {
+                            return Ok(Written { version: held.version(), won: false });
+                        }
+                        continue;
+                    }
+                    let record = write.record(ballot);
+                    match self
+                        .accept_all(&mut context, held.version(), record.clone(), &mut None)
+                        .await?
+                    {
+                        AcceptOutcome::Done => {
+                            self.reach_level(&context, &record, write).await?;
+                            return Ok(Written { version: ballot, won: true });
+                        }
+                        AcceptOutcome::ByNone { highest } => below = below.max(highest),
+                        AcceptOutcome::InDoubt(_) => own.push(ballot),
+                    }
+                }
+                Ok(PromiseRound::Refused(version)) => below = below.max(version),
+                Ok(PromiseRound::LayoutChanged) => {
+                    context = context.begin_again(&self.replica_client)?
+                }
+                Err(error @ RequestError::TooFewVotes { .. }) => {
+                    let Some(pause) = retry.next_pause(context.until) else {
+                        return Err(error);
+                    };
+                    sleep(pause).await;
+                    context = context.once_more(&self.replica_client);
+                    tries = 0..CHANGE_TRIES_MAX;
+                }
+                Err(error) => return Err(error),
+            }
+            give_way(&mut pause, ballot).await;
+        }
+        let need = context.needs(write.w.into()).0.w;
+        Err(RequestError::TooFewAcks { got: 0, need, reason: OVERTAKEN.to_owned() })
+    }
+
+    /// True if a majority holds the record that was based on this write, or something newer.
+    async fn stays(&self, held: &MajorityRecord, write: &Write, context: &RequestContext) -> bool {
+        held.is_settled
+            || self
+                .get_settled(&write.key, context.until)
+                .await
+                .is_ok_and(|found| found.is_some_and(|it| held.version() <= it.version()))
+    }
+
+    /// Brings a record that a majority took to as many replicas as the client asked for.
+    async fn reach_level(
+        &self,
+        context: &RequestContext,
+        record: &Record,
+        write: &Write,
+    ) -> Result<(), RequestError> {
+        if write.w.is_none() {
+            return Ok(());
+        }
+        let how = (VersionSource::WriteBack, OnNewer::Settles);
+        match self.send_until_votes_count(context, record, write.w.into(), how).await {
+            WriteOutcome::TooFew(few) => Err(few.into_write_error()),
+            WriteOutcome::InDoubt(AckCount { got, need }) => {
+                Err(RequestError::TooFewAcks { got, need, reason: OVERTAKEN.to_owned() })
+            }
+            _ => Ok(()),
+        }
+    }
+}

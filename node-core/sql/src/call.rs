@@ -1,0 +1,82 @@
+//! The messages by which a process has SQL run at a node.
+//!
+//! ```text
+//! sender.rs ─ Call ─► service.rs ─► the script runs
+//!           ◄─ Reply ─ the first page of its rows; cursors.rs keeps the rest
+//! ```
+//! Both are JSON, so newer releases can add fields. A long result comes page by page: the answer names a cursor,
+//! by which the caller asks the same node for the next page. If the client leaves, the caller cancels the script by
+//! its ticket.
+
+mod cursors;
+mod export;
+mod sender;
+mod service;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tako_sqlite::Script;
+
+pub(crate) use self::cursors::Cursors;
+use crate::{SegmentError, SegmentId, many::PartitionTask};
+
+/// Shortest time for which a node keeps a result that nobody asks for.
+const CURSOR_LIFE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Call {
+    segment: String,
+    script: Script,
+    /// Writes the database as a file to the object store, and runs no script.
+    #[serde(default)]
+    is_export: bool,
+    /// Checks the database of the head in the body, which is not in force yet, and runs no script.
+    #[serde(default)]
+    is_check: bool,
+    /// Asks for the next page of an earlier answer, and runs no script.
+    #[serde(default)]
+    cursor: Option<u64>,
+    /// A random number by which the caller can cancel the script. It is also the cursor of its rows.
+    #[serde(default)]
+    ticket: Option<u64>,
+    /// Work that concerns no single segment. Then `segment` is empty, so a node that does not know it refuses.
+    #[serde(default)]
+    task: Option<Task>,
+}
+
+/// Work of a node that concerns no single segment. The answer is JSON, with a body.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Task {
+    /// Works on the next segments of a partition.
+    Partition(Box<PartitionTask>),
+    /// Returns the busiest segments with this prefix.
+    Busiest(String),
+    /// Ends the script with this ticket.
+    Cancel(u64),
+}
+
+impl Call {
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn cursor_life(&self) -> Duration {
+        CURSOR_LIFE.max(Duration::from_millis(self.script.time_millis))
+    }
+
+    /// A call that does nothing yet.
+    fn of(id: &SegmentId) -> Self {
+        Self { segment: id.as_str().to_owned(), ..Self::default() }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Reply {
+    /// The version as text, or the error.
+    result: Result<Option<String>, SegmentError>,
+    /// There are more rows.
+    #[serde(default)]
+    cursor: Option<u64>,
+}

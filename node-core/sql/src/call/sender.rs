@@ -1,0 +1,235 @@
+//! Sends a script to the node that runs it, and fetches its rows.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tako_flatbuf::{Request, Response, RpcError, SegmentHead};
+use tako_node_core::replication::QuorumClient;
+use tako_sqlite::Script;
+use tako_types::{ErrorKind, NodeId, PartitionId, Version};
+use tokio::{sync::mpsc, time::sleep};
+
+use super::{Call, Reply, Task};
+use crate::{Answer, Rows, SegmentError, SegmentId, Segments, deadline, pool::check_millis};
+
+/// Time that the upload of a file may take.
+const EXPORT_MILLIS: u64 = 60_000;
+/// Time that a script may wait at its node before it runs alone.
+const START: Duration = Duration::from_secs(15);
+/// Interval at which a caller checks if the node that it waits for still lives.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Cancels a script at another node when it is dropped, unless the script has ended.
+struct Ticket {
+    client: Arc<QuorumClient>,
+    node: NodeId,
+    number: Option<u64>,
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        if let (Some(number), Ok(_)) = (self.number, tokio::runtime::Handle::try_current()) {
+            let (client, node) = (self.client.clone(), self.node.clone());
+            // If this fails, the script ends at its time limit.
+            tokio::spawn(
+                async move { drop(send_task(&client, &node, Task::Cancel(number)).await) },
+            );
+        }
+    }
+}
+
+impl Segments {
+    /// Runs a script at the segment's writer, which may be this node.
+    pub(crate) async fn forward(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        script: Script,
+    ) -> Result<Answer, SegmentError> {
+        let call = Call { script, ticket: Some(rand::random()), ..Call::of(id) };
+        self.send(client, id, call, Bytes::new()).await
+    }
+
+    /// Checks a database before it replaces the segment's, for a process that runs no SQL.
+    pub(crate) async fn check_at_a_node(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        head: &SegmentHead,
+    ) -> Result<(), SegmentError> {
+        let time_millis = check_millis(u64::from(head.page_bytes) * u64::from(head.page_count));
+        let script = Script { is_read_only: true, time_millis, ..Script::default() };
+        let call = Call { script, is_check: true, ..Call::of(id) };
+        self.send(client, id, call, head.encode()).await.map(drop)
+    }
+
+    /// Writes the database as an SQLite file to the object store, for other programs. Returns its URL.
+    ///
+    /// # Errors
+    /// [`SegmentError`].
+    pub fn export<'a>(
+        self: &'a Arc<Self>,
+        client: &'a Arc<QuorumClient>,
+        id: &'a SegmentId,
+    ) -> BoxFuture<'a, Result<String, SegmentError>> {
+        Box::pin(async move {
+            let script =
+                Script { is_read_only: true, time_millis: EXPORT_MILLIS, ..Script::default() };
+            let call = Call { script, is_export: true, ..Call::of(id) };
+            let url = self.send(client, id, call, Bytes::new()).await?.rows.next().await?;
+            Ok(String::from_utf8_lossy(&url.unwrap_or_default()).into_owned())
+        })
+    }
+
+    /// Runs a request at the segment's writer, which may be this node.
+    async fn send(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        call: Call,
+        body: Bytes,
+    ) -> Result<Answer, SegmentError> {
+        let is_read_only = call.script.is_read_only;
+        let time = deadline(client) + START + Duration::from_millis(call.script.time_millis);
+        let replica_client = client.replica_client();
+        let partition = id.key().partition(replica_client.config.current().partitions_log2());
+        let mut last = SegmentError::Unavailable("no node serves this segment now".into());
+        for node in client.changers_of(&id.key()) {
+            if replica_client.is_local(&node) && self.pool.is_some() {
+                return self.run_here(client, id, call, &body).await;
+            }
+            let sent = call.encode();
+            let request = Request::Segment { partition, call: sent, body: body.clone() };
+            let ticket = Ticket { client: client.clone(), node: node.clone(), number: call.ticket };
+            match call_while_live(client, &node, time, request).await {
+                Ok(Response::Segment { answer, body }) => {
+                    return Self::read_reply(ticket, call, &answer, body);
+                }
+                Ok(_) => return Err(SegmentError::Unknown("unexpected type of answer".into())),
+                // The next replica can run it, because this one changed nothing.
+                Err(error)
+                    if is_read_only || error.did_nothing() || error.kind == ErrorKind::Invalid =>
+                {
+                    tracing::debug!(%node, "it runs no SQL: {}", error.message);
+                    last = SegmentError::Unavailable(error.message);
+                }
+                Err(error) => return Err(SegmentError::of_call(error)),
+            }
+        }
+        Err(last)
+    }
+
+    /// Reads the first page of an answer. The others are fetched as the rows are used.
+    fn read_reply(
+        mut ticket: Ticket,
+        call: Call,
+        reply: &Bytes,
+        body: Bytes,
+    ) -> Result<Answer, SegmentError> {
+        let Reply { result, cursor } = decode(reply)?;
+        ticket.number = ticket.number.filter(|_| cursor.is_some());
+        let version = result?.and_then(|text| text.parse::<Version>().ok());
+        let Some(cursor) = cursor else {
+            return Ok(Answer { version, rows: Rows::Whole(body) });
+        };
+        let (sender, rest) = mpsc::channel(1);
+        let script = Script { time_millis: call.script.time_millis, ..Script::default() };
+        let call = Call { script, cursor: Some(cursor), ..call };
+        tokio::spawn(async move {
+            let fetched = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                fetched = fetch_pages(&ticket.client, &ticket.node, call, &sender) => fetched,
+            };
+            if let Err(error) = fetched {
+                let _ = sender.send(Err(error)).await;
+            }
+            drop(ticket);
+        });
+        Ok(Answer { version, rows: Rows::Begun(body, rest) })
+    }
+
+    /// Runs a task at a node, which may be this one. Returns the answer and its body.
+    pub(crate) async fn task_at(
+        &self,
+        client: &Arc<QuorumClient>,
+        node: &NodeId,
+        task: Task,
+    ) -> Result<(Bytes, Bytes), SegmentError> {
+        match client.replica_client().is_local(node) && self.pool.is_some() {
+            true => self.task_here(client, task).await,
+            false => send_task(client, node, task).await,
+        }
+    }
+}
+
+async fn send_task(
+    client: &QuorumClient,
+    node: &NodeId,
+    task: Task,
+) -> Result<(Bytes, Bytes), SegmentError> {
+    let call = Call { task: Some(task), ..Call::default() };
+    let call = call.encode();
+    let request = Request::Segment { partition: PartitionId(0), call, body: Bytes::new() };
+    match call_while_live(client, node, 2 * deadline(client) + START, request).await {
+        Ok(Response::Segment { answer, body }) => Ok((answer, body)),
+        Ok(_) => Err(SegmentError::Unavailable("unexpected type of answer".into())),
+        Err(error) => Err(SegmentError::Unavailable(error.message)),
+    }
+}
+
+fn decode(reply: &Bytes) -> Result<Reply, SegmentError> {
+    serde_json::from_slice(reply)
+        .map_err(|error| SegmentError::Unknown(format!("the answer cannot be read: {error}")))
+}
+
+/// Fetches the pages after the first one, each when the one before was taken.
+async fn fetch_pages(
+    client: &QuorumClient,
+    node: &NodeId,
+    mut call: Call,
+    rows: &mpsc::Sender<Result<Bytes, SegmentError>>,
+) -> Result<(), SegmentError> {
+    while call.cursor.is_some() {
+        let sent = call.encode();
+        let request =
+            Request::Segment { partition: PartitionId(0), call: sent, body: Bytes::new() };
+        let answer = call_while_live(client, node, call.cursor_life(), request).await;
+        let Response::Segment { answer, body } = answer.map_err(SegmentError::of_call)? else {
+            return Err(SegmentError::Unavailable("unexpected type of answer".into()));
+        };
+        let Reply { result, cursor } = decode(&answer)?;
+        result?;
+        call.cursor = cursor;
+        if rows.send(Ok(body)).await.is_err() {
+            // The client has left.
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// Calls a node, but gives up when the node stops answering other calls too. A script may run for long. With the
+/// deadline alone, clients of a dead machine would wait for all of it.
+async fn call_while_live(
+    client: &QuorumClient,
+    node: &NodeId,
+    deadline: Duration,
+    request: Request,
+) -> Result<Response, RpcError> {
+    let replica_client = client.replica_client();
+    let silent = async {
+        // One look may be just before the first answer of a node that has started.
+        let mut missed = 0;
+        while missed < 2 {
+            sleep(LOOK).await;
+            missed = if replica_client.membership.is_live(node) { 0 } else { missed + 1 };
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = replica_client.call(node, deadline, request) => answer,
+        () = silent => Err(RpcError::new(ErrorKind::Unavailable, format!("{node} stopped answering"))),
+    }
+}

@@ -1,0 +1,318 @@
+//! One attempt to run the first waiting scripts of a segment, and to commit them together.
+//!
+//! **Settling.** After an unknown outcome, the head is read and written again unchanged. Once that succeeds, no
+//! unfinished write can come back. Then the head says if the commit is in: it names the newest commit of each
+//! of its last writers. A writer commits nothing else before that.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tako_flatbuf::{ChangeOutcome, SegmentHead};
+use tako_node_core::replication::{QuorumClient, Rounds};
+use tako_sqlite::{Script, ScriptError};
+use tako_types::{Version, limits::SEGMENT_WRITERS_MAX};
+use tokio::time::{Instant, sleep};
+
+use super::{Base, IN_A_ROW, Job, LastCommit, SETTLE_PAUSE, queue::Queue};
+use crate::{
+    SegmentError, SegmentId, Segments,
+    collect::{head_change, is_usable},
+    deadline,
+    head::{apply, sign},
+    image::Image,
+    load,
+    parts::write,
+    pool::{Lane, Lease, Pool, Ran},
+    runs, unchanged,
+};
+
+/// A commit leaves up to this many times `head_bytes` in the head. The next one moves them while SQLite runs.
+const HEAD_SLACK: usize = 4;
+/// Bytes of SQL from which on the other scripts wait for the next commit.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The end of a batch.
+pub(super) enum Outcome {
+    /// The scripts that have a result rest on this version.
+    Done(Option<Version>),
+    /// Run them again, because the version that they began with was replaced.
+    Again,
+}
+
+/// The parts that an attempt works with.
+pub(super) struct Attempt<'a> {
+    segments: &'a Segments,
+    pool: &'a Pool,
+    client: &'a Arc<QuorumClient>,
+    id: &'a SegmentId,
+    /// True if the first script took too long among others, and runs alone.
+    is_long: bool,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        segments: &'a Segments,
+        client: &'a Arc<QuorumClient>,
+        id: &'a SegmentId,
+        queue: &Queue,
+    ) -> Result<Self, SegmentError> {
+        let no_sql = || SegmentError::Unavailable("this process runs no SQL".into());
+        let pool = segments.pool.as_deref().ok_or_else(no_sql)?;
+        let is_long = queue.batch.first().is_some_and(|job| job.lane == Lane::Long);
+        Ok(Self { segments, pool, client, id, is_long })
+    }
+
+    /// Runs the first scripts once and commits them together. Leaves the base of the next commit, if that is known.
+    pub(super) async fn commit(
+        &self,
+        queue: &mut Queue,
+        results: &mut Vec<Result<Bytes, SegmentError>>,
+        base: &mut Option<Base>,
+    ) -> Result<Outcome, SegmentError> {
+        let Self { segments, client, id, .. } = *self;
+        let Base { version, mut head, last } = match base.take() {
+            Some(base) => base,
+            None => Base::load(client, id).await?,
+        };
+        // Replicas keep only so many promises. More commits at once would end with unknown outcomes.
+        let partition =
+            id.key().partition(client.replica_client().config.current().partitions_log2());
+        let turns = &segments.commits;
+        let _turn = turns[usize::from(partition.0) % turns.len()].acquire().await;
+        let lease = match self.open_session(&mut queue.batch, version, &head).await? {
+            Ok(lease) => lease,
+            Err(outcome) => return Ok(outcome),
+        };
+        // A script can make a segment that has no page yet.
+        let makes_it =
+            version.is_none() && queue.batch.first().is_some_and(|job| job.script.is_first);
+        let runs_before = head.parts.len();
+        // The first round of the write runs while SQLite does, and a full head is emptied.
+        let (ran, rounds, spilled) = tokio::join!(
+            biased;
+            self.run_scripts(lease, version.is_some(), queue, results),
+            self.first_round(last, version),
+            runs::spill(client, id, &mut head, &segments.sizes),
+        );
+        spilled?;
+        let Ran { changes, page_bytes, count, .. } = ran;
+        let is_new = makes_it && results.first().is_some_and(Result::is_ok);
+        if changes.is_empty() && !is_new && head.parts.len() == runs_before {
+            let (now, _) = load(client, id).await?;
+            if now != version {
+                return Ok(Outcome::Again);
+            }
+            *base = Some(Base { version, head, last: None });
+            return Ok(Outcome::Done(version));
+        }
+        if !changes.is_empty() {
+            apply(&mut head, page_bytes, count, changes)?;
+        }
+        self.write_head(version, head, rounds, base).await
+    }
+
+    /// An SQL process that has this version open for writing, or the outcome of an attempt that gets none.
+    async fn open_session(
+        &self,
+        jobs: &mut [Job],
+        version: Option<Version>,
+        head: &SegmentHead,
+    ) -> Result<Result<Lease, Outcome>, SegmentError> {
+        let Self { pool, client, id, .. } = *self;
+        match lease_for(pool, id, jobs).await {
+            None => return Ok(Err(Outcome::Done(version))),
+            Some(lease) if lease.writes_at(id, version) => return Ok(Ok(lease)),
+            // Others may use the process while the pages are read.
+            Some(lease) => drop(lease),
+        }
+        let _share = Image::share_for(client, head).await?;
+        let Some(image) = Image::open(client, id, head).await? else {
+            return Ok(Err(Outcome::Again));
+        };
+        let image = pool.prepare(image).await?;
+        let Some(mut lease) = lease_for(pool, id, jobs).await else {
+            return Ok(Err(Outcome::Done(version)));
+        };
+        lease.open_to_write(id, version, image).await?;
+        Ok(Ok(lease))
+    }
+
+    /// Runs the scripts and gives the process back, so that others may use it while the replicas answer.
+    async fn run_scripts(
+        &self,
+        mut lease: Lease,
+        exists: bool,
+        queue: &mut Queue,
+        results: &mut Vec<Result<Bytes, SegmentError>>,
+    ) -> Ran {
+        queue.gather().await;
+        let ran = run_all(&mut lease, self.id, exists, &mut queue.batch, results).await;
+        if self.is_long {
+            lease.close(self.id).await;
+        }
+        ran
+    }
+
+    /// The first round of the head's conditional write: the one that the last commit prepared, or a new one.
+    /// A long script gets none, because the round would be old by its end.
+    async fn first_round(&self, last: Option<LastCommit>, version: Option<Version>) -> Rounds {
+        if self.is_long {
+            return Rounds::default();
+        }
+        let last = last.filter(|last| last.at.elapsed() < IN_A_ROW);
+        let continues = last.is_some();
+        let first = match last.and_then(|last| last.prepared) {
+            Some(prepared) if Some(prepared.base()) == version => Some(prepared),
+            _ => self.client.prepare_change(&self.id.key(), deadline(self.client)).await,
+        };
+        Rounds { first, continues }
+    }
+
+    /// Writes the changed head, if the segment still has `version`.
+    async fn write_head(
+        &self,
+        version: Option<Version>,
+        mut head: SegmentHead,
+        mut rounds: Rounds,
+        base: &mut Option<Base>,
+    ) -> Result<Outcome, SegmentError> {
+        let Self { segments, pool, client, id, is_long } = *self;
+        let sizes = &segments.sizes;
+        let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
+        if longest.min(HEAD_SLACK * sizes.head_bytes) < runs::head_bytes(&head) {
+            runs::spill(client, id, &mut head, sizes).await?;
+        }
+        // Without a head, a scrub that deletes the new parts has nothing to make this commit fail.
+        let now = client.clock().now_micros();
+        if version.is_none() && !head.parts.iter().all(|part| is_usable(part, now, sizes)) {
+            return Ok(Outcome::Again);
+        }
+        let commit = segments.next_commit();
+        sign(&mut head, segments.me, commit);
+        let change = head_change(id, (version, &head), now, sizes);
+        let written = client.change_after(&mut rounds, &change, deadline(client)).await;
+        let written = match written.map_err(SegmentError::from) {
+            Ok(ChangeOutcome::Done { version, .. }) => Ok(Some(version)),
+            Ok(ChangeOutcome::Fails { .. }) => Ok(None),
+            Ok(ChangeOutcome::Unknown { reason }) => {
+                // Others may have committed since. So the next commit must read the head again, even if this one
+                // is in.
+                pool.lease_to_write(id).await.settle(id, None).await;
+                let settled = self.settle((head.life, commit), reason).await?;
+                return Ok(settled.map_or(Outcome::Again, |version| Outcome::Done(Some(version))));
+            }
+            Ok(ChangeOutcome::Cannot(_)) => {
+                Err(SegmentError::Unavailable("the segment's head exceeds value_bytes_max".into()))
+            }
+            Err(error) => Err(error),
+        };
+        let version = written.as_ref().ok().copied().flatten();
+        // The session for short scripts lacks the changes of a long one.
+        pool.lease_to_write(id).await.settle(id, version.filter(|_| !is_long)).await;
+        let Some(version) = written? else { return Ok(Outcome::Again) };
+        let last = Some(LastCommit { at: Instant::now(), prepared: rounds.first });
+        *base = Some(Base { version: Some(version), head, last });
+        Ok(Outcome::Done(Some(version)))
+    }
+
+    /// Finds out if a commit is in. Returns the version that holds it, or `None` if it never will be.
+    async fn settle(
+        &self,
+        (life, commit): (u64, u64),
+        reason: String,
+    ) -> Result<Option<Version>, SegmentError> {
+        let Self { segments, client, id, .. } = *self;
+        let until = Instant::now() + deadline(client);
+        while Instant::now() < until {
+            let Ok((version, head)) = load(client, id).await else {
+                sleep(SETTLE_PAUSE).await;
+                continue;
+            };
+            let Some(version) = version.filter(|_| head.life == life) else {
+                // There is no segment, or another one. The commit may have been in before that.
+                return Err(SegmentError::Unknown(reason));
+            };
+            let own = head.writers.iter().find(|(writer, _)| *writer == segments.me);
+            let is_in = match own {
+                Some((_, newest)) => *newest == commit,
+                None if head.writers.len() < SEGMENT_WRITERS_MAX => false,
+                // So many others committed since that the head no longer names this process.
+                None => return Err(SegmentError::Unknown(reason)),
+            };
+            let value = Some(head.encode());
+            // If another writer is faster, the head that it leaves names this commit too, if it is in.
+            let written = write(client, &id.key(), unchanged(Some(version)), value).await;
+            if let Ok(ChangeOutcome::Done { version, .. }) = written {
+                return Ok(is_in.then_some(version));
+            }
+            sleep(SETTLE_PAUSE).await;
+        }
+        Err(SegmentError::Unknown(reason))
+    }
+}
+
+/// The process for the first script; `None` if its sender gives up waiting, so that the next scripts need not.
+async fn lease_for(pool: &Pool, id: &SegmentId, jobs: &mut [Job]) -> Option<Lease> {
+    let first = jobs.first_mut()?;
+    if first.lane != Lane::Long {
+        return Some(pool.lease_in_turn(id, first.script.token.as_deref()).await);
+    }
+    tokio::select! {
+        biased;
+        () = first.answer.closed() => None,
+        lease = pool.lease(id, Lane::Long, first.script.token.as_deref()) => Some(lease),
+    }
+}
+
+/// Runs the first scripts, and adds their results. If there is none, the first script was answered with an
+/// error, has left, or runs alone next.
+async fn run_all(
+    lease: &mut Lease,
+    id: &SegmentId,
+    exists: bool,
+    jobs: &mut Vec<Job>,
+    results: &mut Vec<Result<Bytes, SegmentError>>,
+) -> Ran {
+    let Some(first) = jobs.first() else { return Ran::default() };
+    if first.script.is_first && exists {
+        results.push(Ok(Bytes::new()));
+        return Ran::default();
+    }
+    let (lane, mut bytes) = (first.lane, 0);
+    let shares = |job: &&Job| {
+        bytes += job.script.sql.len();
+        job.lane == Lane::Short && !job.script.is_first && bytes < BATCH_BYTES
+    };
+    let count = jobs.iter().take_while(shares).count().max(1);
+    let scripts: Vec<Script> = jobs[..count].iter_mut().map_while(Job::take).collect();
+    let count = scripts.len();
+    if count == 0 {
+        return Ran::default();
+    }
+    let written = tokio::select! {
+        biased;
+        written = lease.write(id, scripts, lane) => written,
+        () = jobs[0].answer.closed(), if lane == Lane::Long => return Ran::default(),
+    };
+    match written {
+        Ok(mut ran) => {
+            for (job, result) in jobs.iter_mut().zip(ran.results.drain(..)) {
+                match result {
+                    Some(result) => results.push(result),
+                    None => job.lane = Lane::Long,
+                }
+            }
+            ran
+        }
+        Err(error) => {
+            let is_late = matches!(error, SegmentError::Script(ScriptError::Time(_)));
+            if lane == Lane::Long || (count == 1 && !is_late) {
+                let _ = jobs.remove(0).answer.send(Err(error));
+            } else {
+                // Alone, only the script that caused it fails.
+                jobs[..count].iter_mut().for_each(|job| job.lane = Lane::Long);
+            }
+            Ran::default()
+        }
+    }
+}

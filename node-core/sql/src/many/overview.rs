@@ -1,0 +1,105 @@
+//! An overview of all segments, for the status page. Its cost is bounded, however many there are.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, StreamExt as _, stream};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tako_node_core::replication::QuorumClient;
+use tokio::time::timeout;
+
+use super::{
+    PARTITIONS_AT_ONCE,
+    partition::{Found, PartitionTask, Work},
+    partitions,
+};
+use crate::{
+    Segments,
+    activity::{Ranking, rank},
+    call::Task,
+};
+
+/// Number of segments from which on the others are only counted. A length may cost a read of the store.
+const MEASURED_MAX: u64 = 20_000;
+/// Time after which an overview stays incomplete.
+const TIME: Duration = Duration::from_secs(10);
+
+/// Number, sizes and activity of segments.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Overview {
+    /// Number of segments.
+    pub count: u64,
+    /// False if there are more, because the time ran out or a partition failed.
+    pub complete: bool,
+    /// Number of segments that `bytes` and `largest` cover.
+    pub measured: u64,
+    /// Length of their databases together.
+    pub bytes: u64,
+    /// Ids with the lengths of their databases.
+    pub largest: Vec<(String, u64)>,
+    /// Ids with their numbers of scripts in the last 30 to 60 seconds.
+    pub busiest: Vec<(String, u64)>,
+}
+
+impl Segments {
+    /// An overview of the segments whose ids have this prefix.
+    pub async fn overview(&self, client: &Arc<QuorumClient>, prefix: &str) -> Overview {
+        let overview = Mutex::new(Overview { complete: true, ..Overview::default() });
+        let shared = &overview;
+        let (all, at_once) = partitions(client);
+        let count = stream::iter(all)
+            .for_each_concurrent(at_once, |p| self.survey(client, p, prefix, shared))
+            .boxed();
+        let nodes: Vec<_> =
+            client.replica_client().config.current().nodes().map(|it| it.id.clone()).collect();
+        let ask = stream::iter(nodes)
+            .for_each_concurrent(PARTITIONS_AT_ONCE, |node| async move {
+                // A node that does not answer runs no scripts either.
+                if let Ok((answer, _)) =
+                    self.task_at(client, &node, Task::Busiest(prefix.into())).await
+                {
+                    shared
+                        .lock()
+                        .busiest
+                        .extend(serde_json::from_slice::<Ranking>(&answer).unwrap_or_default());
+                }
+            })
+            .boxed();
+        let (counted, _) = tokio::join!(timeout(TIME, count), timeout(TIME, ask));
+        let found = overview.into_inner();
+        let (largest, busiest) = (rank(found.largest), rank(found.busiest));
+        Overview { complete: found.complete && counted.is_ok(), largest, busiest, ..found }
+    }
+
+    async fn survey(
+        &self,
+        client: &Arc<QuorumClient>,
+        partition: u16,
+        prefix: &str,
+        overview: &Mutex<Overview>,
+    ) {
+        let (prefix, pattern) = (prefix.to_owned(), String::new());
+        let mut task =
+            PartitionTask { partition, prefix, pattern, after: None, work: Work::Measure };
+        loop {
+            if MEASURED_MAX <= overview.lock().measured {
+                task.work = Work::List;
+            }
+            let page = self.next_page(client, &task).await;
+            let mut overview = overview.lock();
+            let Ok((page, _)) = page else { return overview.complete = false };
+            for (id, found) in page.found {
+                overview.count += 1;
+                if let Found::Length(bytes) = found {
+                    overview.measured += 1;
+                    overview.bytes += bytes;
+                    overview.largest.push((id, bytes));
+                }
+            }
+            task.after = page.upto;
+            if task.after.is_none() {
+                return;
+            }
+        }
+    }
+}
