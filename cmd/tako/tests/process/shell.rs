@@ -106,7 +106,7 @@ fn python_reads_segments_and_the_shell_works_in_a_terminal() {
     {
         let mut python = Command::new(tools.join("python/bin/python"));
         python
-            .env("PYTHONPATH", root.join("examples/python"))
+            .env("PYTHONPATH", root.join("node-core/client/python"))
             .arg("-B")
             .arg(root.join("tests/clients/python").join(script));
         must_run(script, python.args(arguments).arg(cluster.proxy.to_string()));
