@@ -5,8 +5,8 @@
 #   cmd/tako/package/deb.sh BINARY FOLDER
 #
 # The same binary always gives the same package, byte for byte: files have the time of the last commit
-# (SOURCE_DATE_EPOCH) and belong to root. Needs dpkg-deb, gzip, objdump and strip. Prints the package's
-# path.
+# (SOURCE_DATE_EPOCH) and belong to root. TAKO_PACK_FAST=1 compresses less. Needs dpkg-deb, gzip,
+# objdump and strip. Prints the package's path.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 binary=${1:?BINARY is missing: the program to package} out=${2:?FOLDER is missing: the folder for the package}
@@ -61,9 +61,9 @@ tako: bogus-mail-host-in-debian-changelog *
 # The program contains a Rust translation of libyaml, from the crate serde_yaml, and not libyaml itself.
 tako: embedded-library libyaml *
 END
-# Sum of the files' lengths. Their usage of the disk would differ between builds, because it may still
-# change while the disk writes them.
-installed=$(du -sk --apparent-size "$tree" | cut -f1)
+# Sum of the files' lengths. What du reports depends on the file system, and may still change while the
+# disk writes them.
+installed=$(find "$tree" -type f -printf '%s\n' | awk '{ bytes += $1 } END { print int(bytes / 1024) + 1 }')
 cat > "$tree/DEBIAN/control" << END
 Package: tako
 Version: $version
@@ -106,5 +106,7 @@ END
 chmod 755 "$tree/DEBIAN/postinst" "$tree/DEBIAN/postrm"
 find "$tree" -newermt "@$SOURCE_DATE_EPOCH" -exec touch -h -d "@$SOURCE_DATE_EPOCH" {} +
 mkdir -p "$out"
-dpkg-deb --root-owner-group -Zxz -b "$tree" "$out/tako_${version}_$architecture.deb" > /dev/null
+level=6
+[[ ${TAKO_PACK_FAST:-} != 1 ]] || level=0
+dpkg-deb --root-owner-group -Zxz "-z$level" -b "$tree" "$out/tako_${version}_$architecture.deb" > /dev/null
 echo "$out/tako_${version}_$architecture.deb"
