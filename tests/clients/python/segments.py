@@ -1,7 +1,12 @@
 """Uses segments through the DB-API, pandas and SQLAlchemy. The argument is the HTTP port of a cluster."""
 
 import datetime
+import doctest
+import http.server
+import pathlib
+import re
 import sys
+import threading
 import unittest
 import warnings
 
@@ -40,6 +45,22 @@ class Segments(unittest.TestCase):
         self.assertRaises(tako_sql.NotSupportedError, connection.rollback)
         connection.close()
         self.assertRaises(tako_sql.InterfaceError, cursor.execute, "SELECT 1")
+
+    def test_a_refusal_after_a_lost_answer_says_that_the_script_may_be_committed(self):
+        statuses = [None, 504]
+
+        class Server(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                self.rfile.read(int(self.headers["Content-Length"]))
+                if status := statuses.pop(0):
+                    self.wfile.write(b'HTTP/1.0 %d \r\n\r\n{"detail": "too slow"}' % status)
+
+        with http.server.HTTPServer(("127.0.0.1", 0), Server) as server:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            connection = tako_sql.connect(f"127.0.0.1:{server.server_port}", "lost", timeout=60)
+            with self.assertRaisesRegex(tako_sql.OperationalError, "^too slow.*may have been committed$"):
+                connection.execute("INSERT INTO t VALUES (1)")
+            server.shutdown()
 
     def test_pandas_writes_and_reads_one_segment_and_reads_many(self):
         frame = pandas.DataFrame({"title": ["Dune", "Emma"], "price": [9.5, None], "sold": [3, 4]})
@@ -125,6 +146,18 @@ class ForeignKeys(unittest.TestCase):
         self.assertEqual(self.children(connection), [(1,), (1,)])
         connection.execute("DROP TABLE parents")
         self.assertEqual(self.children(connection), [(None,)])
+
+
+class Guide(unittest.TestCase):
+    def test_the_examples_print_what_the_guide_shows(self):
+        guide = pathlib.Path(__file__).resolve().parents[3] / "docs/guides/python.md"
+        text = guide.read_text(encoding="utf-8").replace("localhost:8080", ADDRESS)
+        # An expected output ends at an empty line.
+        text = re.sub(r"(?m)^```$", "", text)
+        examples = doctest.DocTestParser().get_doctest(text, {"__name__": __name__}, "guide", str(guide), 0)
+        failed, tried = doctest.DocTestRunner(verbose=False).run(examples)
+        self.assertEqual(failed, 0)
+        self.assertGreater(tried, 0)
 
 
 unittest.main()

@@ -199,7 +199,7 @@ class Connection:
                     return answer
                 reason = answer.get("detail", f"status {status}")
                 if status not in (429, 502, 503):
-                    raise _ERRORS.get(status, OperationalError)(reason)
+                    raise _ERRORS.get(status, OperationalError)(reason + doubt)
                 is_unknown = "outcome unknown" in reason
             if is_unknown:
                 doubt = "; if the script writes, it may have been committed"
