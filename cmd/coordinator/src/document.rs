@@ -1,5 +1,7 @@
 //! A published configuration, as the coordinator holds and serves it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tako_types::config::Published;
 
@@ -22,6 +24,11 @@ impl Document {
         let etag = self.etag();
         known.split(',').any(|one| one.trim() == etag || one.trim() == "*")
     }
+}
+
+pub(crate) fn into_document(published: Published) -> Arc<Document> {
+    let bytes = Bytes::from(published.encode());
+    Arc::new(Document { published, bytes })
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

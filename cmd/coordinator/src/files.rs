@@ -16,8 +16,10 @@ use tako_node_core::configuration::config_store;
 use tako_types::{Lineage, config::Published, limits::CONFIGURATION_BYTES_MAX, text_of};
 
 use crate::{
-    CoordinatorError, CoordinatorOptions, config_update::MARK, document::Document,
-    file_authority::FileAuthority, publish::into_document,
+    CoordinatorError, CoordinatorOptions,
+    config_update::MARK,
+    document::{Document, into_document},
+    file_authority::FileAuthority,
 };
 
 const MANDATE: &str = "file.json";

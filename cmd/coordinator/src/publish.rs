@@ -8,14 +8,13 @@
 
 use std::{path::Path, sync::Arc};
 
-use bytes::Bytes;
 use tako_types::config::{Config, Migration, Published};
 use tokio::time::sleep;
 
 use crate::{
     CoordinatorError, CoordinatorOptions, Created, cluster,
     decide::{Decision, Numbering, decide},
-    document::Document,
+    document::{Document, into_document},
     file_authority::FileAuthority,
     files::Files,
 };
@@ -198,11 +197,6 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Config, CoordinatorError>
         path: path.to_owned(),
         source: Box::new(error),
     })
-}
-
-pub(crate) fn into_document(published: Published) -> Arc<Document> {
-    let bytes = Bytes::from(published.encode());
-    Arc::new(Document { published, bytes })
 }
 
 pub(crate) fn warn(config: &Config) {

@@ -39,11 +39,11 @@ use crate::{
     cluster,
     config_update::{ConfigUpdate, MARK, Refusal, WAITING_MAX},
     decide::{Decision, Numbering, decide},
-    document::Document,
+    document::{Document, into_document},
     file_authority::FileAuthority,
     files::Files,
     migration::{idle::IdleSteps, standings::Nodes},
-    publish::{Found, Only, Wanted, into_document, lay_out, parse, publish, warn},
+    publish::{Found, Only, Wanted, lay_out, parse, publish, warn},
     state::{Shared, Source},
 };
 

@@ -18,11 +18,7 @@ use tako_types::{
     limits::CLOCK_DRIFT_MAX,
 };
 
-use crate::{
-    FOREIGN, Nodes, Standings,
-    automatic::{plan::names, watch::Witness},
-    cluster_of, is_foreign,
-};
+use crate::{FOREIGN, Nodes, Standings, automatic::watch::Witness, cluster_of, is_foreign};
 
 /// Time for nodes to call each other once, and to fetch a configuration.
 const GOSSIP_ROUND: Duration = Duration::from_millis(1_500);
@@ -229,4 +225,8 @@ pub fn listed(partitions: &[PartitionId]) -> String {
         n if n <= SHOWN => format!("partitions {}", shown.join(", ")),
         n => format!("{n} partitions ({}, …)", shown.join(", ")),
     }
+}
+
+pub(crate) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    nodes.into_iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -5,7 +5,6 @@ mod meta;
 use std::time::Duration;
 
 use crate::common::{Place, VALUE_LIMIT, configuration};
-use tako_flatbuf::{Network, TcpNetwork};
 use tako_gateway::{Gateway, GatewayOptions, listen_for_memcached, serve_memcached_on_threads};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

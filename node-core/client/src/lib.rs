@@ -11,7 +11,7 @@
 //! Invariants:
 //! - Every call ends by its deadline. Until then it retries after errors that a retry may cure. Reads start
 //!   again, and so do conditional writes that changed nothing. A plain write continues as the same write
-//!   ([`QuorumClient::put_patiently`]), so a retry cannot overwrite what another client wrote in between.
+//!   ([`QuorumClient::put_with_retries`]), so a retry cannot overwrite what another client wrote in between.
 //! - A write that may have happened is reported as [`ClientError::Unknown`], and is not started again here.
 
 mod error;
@@ -148,7 +148,7 @@ impl Client {
     /// [`ClientError`]: the value could not be read.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>, ClientError> {
         let read = Read { key: stored(key.as_ref())?, r: None };
-        let found = self.serving().get_patiently(&read, self.deadline()).await;
+        let found = self.serving().get_with_retries(&read, self.deadline()).await;
         found
             .map(|record| record.and_then(|record| self.live(&record)))
             .map_err(ClientError::of_nothing_done)
@@ -266,7 +266,7 @@ impl Client {
     }
 
     async fn write(&self, write: Write) -> Result<Version, ClientError> {
-        let written = self.serving().put_patiently(&write, self.deadline()).await;
+        let written = self.serving().put_with_retries(&write, self.deadline()).await;
         written.map(|written| written.version).map_err(ClientError::of_write)
     }
 
@@ -284,7 +284,7 @@ impl Client {
         let head = RecordHead { version: Version::ZERO, kind, expires_at_micros, flags: put.flags };
         let template = Record::encode(&key, head, put.content_type.as_deref(), &put.value);
         let change = Change::new(condition, template).edited(edit);
-        let changed = self.serving().change_patiently(&change, self.deadline()).await;
+        let changed = self.serving().change_with_retries(&change, self.deadline()).await;
         match changed.map_err(ClientError::of_nothing_done)? {
             ChangeOutcome::Done { version, record } => Ok((version, record)),
             ChangeOutcome::Cannot(misfit) => Err(ClientError::Misfit(misfit)),

@@ -53,7 +53,7 @@ async fn read_value(client: &QuorumClient, key: StoredKey) -> Result<Option<Byte
     let is_live = |record: &Record| record.kind() == Kind::Value;
     // A part never changes, so any replica's copy is right. Its absence must be confirmed.
     let read = Read { key: key.clone(), r: Some(1) };
-    let mut found = client.get_patiently(&read, deadline(client)).await?.filter(is_live);
+    let mut found = client.get_with_retries(&read, deadline(client)).await?.filter(is_live);
     if found.is_none() {
         found = client.get_of_majority(&key, deadline(client)).await?.filter(is_live);
     }

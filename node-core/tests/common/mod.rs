@@ -125,7 +125,7 @@ pub async fn put(serving: &QuorumClient, name: &str, value: &str) -> Result<Writ
 /// client avoids a restarted replica for up to a second.
 pub async fn get(serving: &QuorumClient, name: &str) -> Result<Option<String>, RequestError> {
     let read = Read { key: key(name), r: None };
-    let record = serving.get_patiently(&read, Duration::from_secs(10)).await;
+    let record = serving.get_with_retries(&read, Duration::from_secs(10)).await;
     record.map(|record| live_text(serving, record))
 }
 

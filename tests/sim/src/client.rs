@@ -248,7 +248,7 @@ impl Client {
                         Err(open) => serving.finish_write(&write, open, PATIENCE).await,
                     }
                 }
-                _ => serving.put_patiently(&write, PATIENCE).await,
+                _ => serving.put_with_retries(&write, PATIENCE).await,
             }
         };
         let result = tokio::select! {

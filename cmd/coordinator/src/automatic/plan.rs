@@ -18,7 +18,10 @@ use super::{
     layout::{self, Changes},
     roster::Roster,
 };
-use crate::{Standings, safe::verdict};
+use crate::{
+    Standings,
+    safe::{names, verdict},
+};
 
 /// Longest time for new nodes to start.
 const JOIN_MAX: Duration = Duration::from_secs(45);
@@ -190,8 +193,4 @@ fn rejected(
         Some((id.clone(), why))
     };
     unready.iter().filter_map(reason).collect()
-}
-
-pub(crate) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
-    nodes.into_iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -12,10 +12,11 @@ use crate::{
     CoordinatorError,
     automatic::{
         layout::{self, Changes},
-        plan::{Course, course, names, plan},
+        plan::{Course, course, plan},
         roster::Roster,
     },
     document::Document,
+    safe::names,
 };
 
 impl Publisher {

@@ -145,7 +145,7 @@ async fn change(
     let template = Record::encode(key, head, None, &order.encode());
     let any = Condition::NoneOf(Vec::new());
     let change = Change::new(any, template).edited(Edit::Store);
-    match gateway.serving.change_patiently(&change, gateway.deadline()).await {
+    match gateway.serving.change_with_retries(&change, gateway.deadline()).await {
         Ok(ChangeOutcome::Done { version, .. }) => Ok(Ok(version)),
         Ok(ChangeOutcome::Cannot(Misfit::TooLong)) => {
             Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too many siblings").detail(format!(

@@ -159,7 +159,7 @@ async fn put(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Pr
         // The template takes the place of the body.
         drop(received.bytes);
         let change = Change::new(condition, template);
-        let changed = gateway.serving.change_patiently(&change, gateway.deadline()).await;
+        let changed = gateway.serving.change_with_retries(&change, gateway.deadline()).await;
         return changed_answer(StatusCode::OK, changed);
     }
     let write = Write {
@@ -182,7 +182,7 @@ async fn delete(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
     if let Some(condition) = condition_of(&head.headers, &query)? {
         let head = RecordHead { kind: Kind::Tombstone, ..UNSTAMPED };
         let change = Change::new(condition, Record::encode(&key, head, None, &[]));
-        let changed = gateway.serving.change_patiently(&change, gateway.deadline()).await;
+        let changed = gateway.serving.change_with_retries(&change, gateway.deadline()).await;
         return changed_answer(StatusCode::NO_CONTENT, changed);
     }
     let write = Write {

@@ -87,7 +87,7 @@ async fn look(
     let serving = &port.gateway.serving;
     let read = Read { key: fetch.key.clone(), r: None };
     let found =
-        serving.get_patiently(&read, deadline).await.map_err(|error| failed(port, &error))?;
+        serving.get_with_retries(&read, deadline).await.map_err(|error| failed(port, &error))?;
     let live = found.filter(|it| it.is_live_at(serving.clock().now_micros()));
     let last_access = live.as_ref().and_then(|it| port.accesses.last(it.version()));
     let (Some(_), Some(expires_at_micros)) = (&live, fetch.touch) else {
@@ -123,7 +123,7 @@ async fn changed(
     deadline: Duration,
 ) -> Result<ChangeOutcome, Outcome> {
     add(&port.counters.cmd_change, 1);
-    match port.gateway.serving.change_patiently(change, deadline).await {
+    match port.gateway.serving.change_with_retries(change, deadline).await {
         Ok(ChangeOutcome::Unknown { reason }) => {
             add(&port.counters.unavailable, 1);
             Err(Outcome::Failed(format!("outcome unknown: {reason}")))

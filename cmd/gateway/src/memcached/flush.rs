@@ -61,7 +61,7 @@ async fn delete_all(port: &Port) -> Result<(), RequestError> {
                 timestamp_micros: Some(begun_micros),
                 w: None,
             };
-            async move { serving.put_patiently(&write, deadline).await.map(drop) }
+            async move { serving.put_with_retries(&write, deadline).await.map(drop) }
         });
         deletes.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         if is_last {

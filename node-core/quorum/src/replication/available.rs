@@ -31,7 +31,7 @@ impl QuorumClient {
         context.placement().write_sets().filter_map(short).min()
     }
 
-    /// [`Self::change_patiently`], for memcached. Its `delete` is conditional only to tell if there was a value.
+    /// [`Self::change_with_retries`], for memcached. Its `delete` is conditional only to tell if there was a value.
     /// So without a majority, it becomes a read and a plain deletion.
     ///
     /// # Errors
@@ -48,14 +48,14 @@ impl QuorumClient {
         let is_delete = (change.condition(), change.edit(), change.leaves())
             == (&Condition::Present, Edit::Write, Kind::Tombstone);
         if !is_delete || !context.may_lower() {
-            return self.change_patiently(change, deadline).await;
+            return self.change_with_retries(change, deadline).await;
         }
         if self.lowered(&context).is_none()
             && let Ok(outcome) = self.change(change, deadline / 2).await
         {
             return Ok(outcome);
         }
-        let found = self.get_patiently(&Read { key: key.clone(), r: None }, left()).await?;
+        let found = self.get_with_retries(&Read { key: key.clone(), r: None }, left()).await?;
         // The tombstone is written in any case, because a silent replica may have a value.
         let write = Write {
             key,
@@ -67,7 +67,7 @@ impl QuorumClient {
             timestamp_micros: None,
             w: None,
         };
-        let version = self.put_patiently(&write, left()).await?.version;
+        let version = self.put_with_retries(&write, left()).await?.version;
         Ok(match found.is_some_and(|it| it.is_live_at(self.clock.now_micros())) {
             true => ChangeOutcome::Done { version, record: None },
             false => ChangeOutcome::Fails { version: None },

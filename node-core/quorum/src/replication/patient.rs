@@ -19,7 +19,7 @@ impl QuorumClient {
     ///
     /// # Errors
     /// Those of [`Self::get`], at the deadline, or at once if waiting does not help.
-    pub async fn get_patiently(
+    pub async fn get_with_retries(
         &self,
         read: &Read,
         deadline: Duration,
@@ -37,7 +37,7 @@ impl QuorumClient {
     ///
     /// # Errors
     /// Those of [`Self::change`], at the deadline, or at once if waiting does not help.
-    pub async fn change_patiently(
+    pub async fn change_with_retries(
         &self,
         change: &Change,
         deadline: Duration,
@@ -45,7 +45,7 @@ impl QuorumClient {
         self.repeat_change(change, deadline, false).await
     }
 
-    /// [`Self::change_patiently`], but runs the write in this process. For callers that already are at the
+    /// [`Self::change_with_retries`], but runs the write in this process. For callers that already are at the
     /// replica that other processes would choose, or that must not wait for it.
     ///
     /// # Errors

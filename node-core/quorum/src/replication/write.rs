@@ -175,7 +175,7 @@ impl QuorumClient {
     ///
     /// # Errors
     /// Those of [`Self::put`].
-    pub async fn put_patiently(
+    pub async fn put_with_retries(
         &self,
         write: &Write,
         deadline: Duration,
@@ -183,7 +183,7 @@ impl QuorumClient {
         self.finish_write(write, self.open_write(), deadline).await
     }
 
-    /// [`Self::put_patiently`] for a write that has begun. The deadline counts from its beginning.
+    /// [`Self::put_with_retries`] for a write that has begun. The deadline counts from its beginning.
     ///
     /// # Errors
     /// Those of [`Self::put`].

@@ -34,7 +34,7 @@ async fn a_write_that_too_few_took_is_sent_again_under_its_version() {
     for replica in &fakes.replicas[1..] {
         replica.answers(at_first(|_| down(), |_| accepted()));
     }
-    let written = fakes.serving.put_patiently(&write(), LONG).await.expect("two come back");
+    let written = fakes.serving.put_with_retries(&write(), LONG).await.expect("two come back");
     fakes.serving.finish().await;
     assert!(written.won);
     for replica in &fakes.replicas {
@@ -62,7 +62,7 @@ async fn a_write_that_may_have_been_seen_does_not_come_back_above_what_followed_
     for replica in &fakes.replicas[1..] {
         replica.answers(at_first(|_| down(), holds(followed)));
     }
-    let error = fakes.serving.put_patiently(&write(), LONG).await.expect_err("nobody can tell");
+    let error = fakes.serving.put_with_retries(&write(), LONG).await.expect_err("nobody can tell");
     assert!(error.to_string().contains(OVERTAKEN), "{error}");
     fakes.serving.finish().await;
     for replica in &fakes.replicas {
@@ -78,7 +78,7 @@ async fn a_write_that_nobody_can_have_taken_goes_above_what_is_there() {
     let there = ahead(&fakes);
     let refuses = |_: &Request| Some(Err(RpcError::nothing_done("it only starts")));
     fakes.replicas[0].answers(at_first(refuses, holds(there)));
-    let written = fakes.serving.put_patiently(&write(), LONG).await.expect("it is there");
+    let written = fakes.serving.put_with_retries(&write(), LONG).await.expect("it is there");
     assert!(written.won && there < written.version, "complete before it began, so it lies above");
 }
 
@@ -93,7 +93,7 @@ async fn a_write_that_enough_judges_took_settles_for_what_came_after() {
     fakes.replicas[2].answers(at_first(|_| down(), holds(after)));
     fakes.replicas[2].delay.set(Duration::from_millis(10)).expect("told once");
     let all = Write { w: Some(3), ..write() };
-    let written = fakes.serving.put_patiently(&all, LONG).await.expect("it was concurrent");
+    let written = fakes.serving.put_with_retries(&all, LONG).await.expect("it was concurrent");
     assert_eq!(written, Written { version: after, won: false });
 }
 
@@ -106,7 +106,7 @@ async fn patience_ends_with_the_deadline_and_tells_why() {
     }
     let limit = Duration::from_secs(5);
     let began = Instant::now();
-    let error = fakes.serving.put_patiently(&write(), limit).await.expect_err("two are gone");
+    let error = fakes.serving.put_with_retries(&write(), limit).await.expect_err("two are gone");
     assert!(matches!(error, RequestError::TooFewAcks { got: 1, need: 2, .. }), "{error}");
     assert!(began.elapsed() <= limit && limit / 2 < began.elapsed(), "{:?}", began.elapsed());
     let times = fakes.replicas[0].asked("put");
