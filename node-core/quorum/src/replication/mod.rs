@@ -31,10 +31,11 @@ mod change;
 mod completed;
 mod health;
 mod list;
-mod patient;
+mod old_names;
 mod quorum;
 mod read;
 mod request_context;
+mod retries;
 mod write;
 
 use std::{
