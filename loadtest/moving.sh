@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures how long migrations take, for the rows "Moves" in docs/reference/benchmarks.md.
+# Measures how long migrations take, for docs/reference/benchmarks.md.
 #
 #   loadtest/moving.sh MEGABYTES [VALUE_KIB]      (for example 100 64, then 10240 1024)
 #
