@@ -10,6 +10,7 @@
 
 mod cursors;
 mod export;
+mod pipeline;
 mod sender;
 mod service;
 
@@ -44,6 +45,9 @@ struct Call {
     /// Work that concerns no single segment. Then `segment` is empty, so a node that does not know it refuses.
     #[serde(default)]
     task: Option<Task>,
+    /// The request of a stream. Then `segment` is empty too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pipeline: Option<Box<pipeline::PipelineCall>>,
 }
 
 /// Work of a node that concerns no single segment. The answer is JSON, with a body.

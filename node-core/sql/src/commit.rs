@@ -5,7 +5,8 @@
 //!      done ─► answer all        another one won ─► begin again with its version
 //!      unknown ─► settle ─► it is in: answer;  it is not: begin again
 //! ```
-//! This file has the task, and `commit/attempt.rs` one pass through these steps.
+//! This file has the task, and `commit/attempt.rs` one pass through these steps. Between two batches, an
+//! open transaction may get the turn (`commit/turn.rs`).
 //!
 //! One task writes a segment on this node. Tasks on several nodes are safe, but delay each other. Therefore
 //! all processes send a segment's scripts to the same replica (`call/sender.rs`).
@@ -13,6 +14,7 @@
 mod attempt;
 mod job;
 mod queue;
+mod turn;
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,10 +27,14 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub(crate) use self::job::Job;
 use self::{
     attempt::{Attempt, Outcome},
+    job::Job,
     queue::Queue,
+};
+pub(crate) use self::{
+    queue::{WAITERS_MAX, Waiter},
+    turn::Turn,
 };
 use crate::{
     Answer, Rows, SegmentError, SegmentId, Segments, TRIES, load, runs::Load, upkeep::Upkeep,
@@ -76,16 +82,16 @@ impl Segments {
     ) -> Result<Answer, SegmentError> {
         self.activity.count(id);
         let (job, sender) = Job::new(script);
-        self.enqueue(client, id, job)?;
+        self.enqueue(client, id, Waiter::Script(job))?;
         sender.answer().await
     }
 
-    /// Sends a script to the task that writes the segment. Starts the task if there is none.
+    /// Sends a script or a transaction to the task that writes the segment. Starts the task if there is none.
     fn enqueue(
         self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        job: Job,
+        waiter: Waiter,
     ) -> Result<(), SegmentError> {
         // Locked until the script is in the queue, so that the task does not end in between.
         let mut writers = self.writers.lock();
@@ -96,7 +102,7 @@ impl Segments {
             tokio::spawn(self.clone().write_segment(client.clone(), id.clone(), Queue::new(jobs)));
             writer
         });
-        writer.try_send(job).map_err(|_| {
+        writer.try_send(waiter).map_err(|_| {
             SegmentError::Unavailable("too many scripts wait for this segment; retry".into())
         })
     }
@@ -132,6 +138,7 @@ impl Segments {
             };
             if received {
                 self.commit_batch(&client, &id, &mut queue, &mut base).await;
+                self.lend_turn(&client, &id, &mut queue, &mut base).await;
                 upkeep.load = if queue.is_busy() { Load::Crowded } else { Load::Light };
                 self.tidy(&client, &id, &mut base, &mut upkeep).await;
                 continue;

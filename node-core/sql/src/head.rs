@@ -3,9 +3,30 @@
 use bytes::Bytes;
 use tako_flatbuf::SegmentHead;
 use tako_sqlite::{Packed, change_bytes, overlay, shorten_patch};
-use tako_types::limits::SEGMENT_WRITERS_MAX;
+use tako_types::{Version, limits::SEGMENT_WRITERS_MAX};
 
 use crate::{SegmentError, image::unpack_page};
+
+/// Names the content of a segment. Merges and scrubs give the head new versions, but only commits sign it, and an
+/// upload draws another `life`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// There is no segment, so the database is empty.
+    Missing,
+    Of {
+        life: u64,
+        last_commit: Option<(u64, u64)>,
+    },
+}
+
+impl Mark {
+    pub(crate) fn of(version: Option<Version>, head: &SegmentHead) -> Self {
+        match version {
+            Some(_) => Self::Of { life: head.life, last_commit: head.writers.first().copied() },
+            None => Self::Missing,
+        }
+    }
+}
 
 /// Makes changed pages part of a head. `count` is the number of pages afterwards.
 pub(crate) fn apply(

@@ -9,7 +9,8 @@
 //!                   ─► a conditional write of the record ─► answers
 //! ```
 //! A commit is a conditional write of the segment's head, under the version that its script began with. So the
-//! condition alone decides which writer wins. No lock, lease or clock takes part.
+//! condition alone decides which writer wins. No lock, lease or clock takes part. Applications' connections, whose
+//! transactions stay open between requests, are in `stream.rs`.
 //!
 //! Invariants:
 //! - No answer leaves before a majority confirmed, after the request began, the version that it rests on.
@@ -37,6 +38,7 @@ mod read;
 mod request_size;
 mod runs;
 mod schemas;
+mod stream;
 mod upkeep;
 
 use std::{
@@ -65,11 +67,12 @@ use self::{
     activity::Activity,
     call::Cursors,
     collect::{Named, head_change, is_usable},
-    commit::Job,
+    commit::{WAITERS_MAX, Waiter},
     image::Image,
     pool::Pool,
     read::ReadJob,
     runs::dropped,
+    stream::Streams,
 };
 pub use self::{
     client::{Query, SqlClient, Table},
@@ -80,8 +83,15 @@ pub use self::{
     pool::Launch,
     request_size::{SCRIPT_COPIES, json_values, request_bytes},
     runs::Sizes,
+    stream::{
+        Action, Baton, ErrorCode, Pipeline, PipelineResult, Step, StepCondition, StepResult,
+        StreamError,
+    },
 };
-pub use tako_sqlite::{Format, Script, ScriptError, SqlValue, Value};
+pub use tako_sqlite::{
+    Argument, Format, Script, ScriptError, SqlValue, Statement, StatementResult, Value,
+    statements_of,
+};
 
 /// Times that a change begins again because another one was faster.
 const TRIES: usize = 8;
@@ -118,7 +128,10 @@ pub struct Segments {
     tickets: Mutex<HashMap<u64, CancellationToken>>,
     sizes: Sizes,
     /// The tasks that write segments, each with its queue.
-    writers: Mutex<HashMap<SegmentId, mpsc::Sender<Job>>>,
+    writers: Mutex<HashMap<SegmentId, mpsc::Sender<Waiter>>>,
+    /// Room for those who wait for open transactions.
+    waiters: Arc<Semaphore>,
+    streams: Streams,
     /// Scripts that wait to read a segment together.
     reads: Mutex<HashMap<SegmentId, Vec<ReadJob>>>,
     /// Rows that other processes have not fetched yet, by cursor.
@@ -165,6 +178,18 @@ impl Rows {
             Self::Begun(_, rest) => rest.recv().await.transpose(),
         }
     }
+
+    /// All pieces as one.
+    async fn whole(mut self) -> Result<Bytes, SegmentError> {
+        if let Self::Whole(rows) = self {
+            return Ok(rows);
+        }
+        let mut all = Vec::new();
+        while let Some(piece) = self.next().await? {
+            all.extend_from_slice(&piece);
+        }
+        Ok(all.into())
+    }
 }
 
 impl Segments {
@@ -195,6 +220,8 @@ impl Segments {
             activity: Activity::default(),
             tickets: Mutex::default(),
             writers: Mutex::default(),
+            waiters: Arc::new(Semaphore::new(WAITERS_MAX)),
+            streams: Streams::default(),
             reads: Mutex::default(),
             cursors: Cursors::default(),
             named: Mutex::default(),
@@ -369,6 +396,12 @@ impl Segments {
             }
         }
         Err(ScriptError::Damaged("some of its pages are missing".into()).into())
+    }
+
+    fn sql_pool(&self) -> Result<&Pool, SegmentError> {
+        self.pool
+            .as_deref()
+            .ok_or_else(|| SegmentError::Unavailable("this process runs no SQL".into()))
     }
 
     /// A number that no commit of this process had before.

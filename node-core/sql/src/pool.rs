@@ -6,12 +6,13 @@
 //! - the *view* is opened anew for each version that this node reads and did not write.
 //!
 //! A process gets all pages of a short database when it opens it. Those of a long one it asks for while scripts
-//! run.
+//! run. An open transaction has a process of its own (`pool/private.rs`).
 //!
 //! Invariant: a process that a request left in the middle of a script is killed, and never used again.
 
 mod memory;
 mod places;
+mod private;
 mod time_limit;
 mod turns;
 mod worker;
@@ -20,20 +21,21 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::select_all;
-use tako_sqlite::{Limits, Packed, Script, ScriptError, worker::Order};
+use tako_sqlite::{Limits, Packed, Script, ScriptError, put_packed, worker::Order};
 use tako_types::{Version, limits::SEGMENT_BYTES_MAX};
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
     time::{error::Elapsed, timeout},
 };
 
-pub(crate) use self::time_limit::TimeLimit;
 use self::{
     memory::Processes,
     places::{Party, Place, Places},
+    private::PrivateProcesses,
     turns::Turns,
     worker::{Purpose, Session, Worker},
 };
+pub(crate) use self::{private::Private, time_limit::TimeLimit};
 use crate::{RowSender, SegmentError, SegmentId, image::Image, off_the_runtime};
 
 /// Time after a script's limit until its process is killed.
@@ -87,6 +89,8 @@ pub(crate) struct Pool {
     /// The turns for each process of [`Lane::Short`], and for all of [`Lane::Map`].
     short: Vec<Turns>,
     map: Turns,
+    /// The processes of open transactions.
+    private: Arc<PrivateProcesses>,
 }
 
 /// A place for one process, which starts when it is needed.
@@ -129,6 +133,8 @@ pub(crate) struct Ran {
     pub(crate) changes: Packed,
     pub(crate) page_bytes: usize,
     pub(crate) count: u32,
+    /// After the statement of a transaction: true if that is still open.
+    pub(crate) is_open: bool,
 }
 
 impl Pool {
@@ -141,6 +147,7 @@ impl Pool {
         Self {
             short,
             map: Turns::default(),
+            private: Arc::default(),
             launch,
             processes: Arc::default(),
             lanes,
@@ -351,6 +358,12 @@ impl Lease {
             self.close(id).await;
         }
         let ran = ran?;
+        self.note_changes(id, &ran).await;
+        Ok(ran)
+    }
+
+    /// Notes that the writer's session has changes that are not settled.
+    async fn note_changes(&mut self, id: &SegmentId, ran: &Ran) {
         if !ran.changes.is_empty()
             && let Some(session) = self.writer(id)
         {
@@ -364,7 +377,30 @@ impl Lease {
                 self.make_room().await;
             }
         }
-        Ok(ran)
+    }
+
+    /// Gives the writer's session the pages by which a transaction has made `new` from `old`. Ends the session if it
+    /// has another version, or if that commit failed.
+    pub(crate) async fn catch_up(
+        &mut self,
+        id: &SegmentId,
+        (old, new): (Option<Version>, Option<Version>),
+        ran: &Ran,
+    ) {
+        let is_few = ran.changes.len() * ran.page_bytes <= UNPACKED_AT_ONCE as usize;
+        let follows = new.is_some() && is_few && self.writes_at(id, old);
+        let has_pages = follows && self.send_pages(id, ran).await.is_ok();
+        self.note_changes(id, ran).await;
+        self.settle(id, new.filter(|_| has_pages)).await;
+    }
+
+    async fn send_pages(&mut self, id: &SegmentId, ran: &Ran) -> Result<(), SegmentError> {
+        let (which, mut pages) = ((id.clone(), Purpose::Write), Vec::new());
+        put_packed(&mut pages, ran.page_bytes, ran.count, &ran.changes);
+        let (mut worker, session) = self.take_session(&which)?;
+        let order = (Order::Follow { session }, Some(pages.into()));
+        let sent = timeout(limit(BATCH_MILLIS), worker.stream(&which, order, None)).await;
+        self.give_back(worker, sent, BATCH_MILLIS)?.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Ends other sessions if the last one used has outgrown the room of the process.

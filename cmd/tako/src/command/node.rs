@@ -188,7 +188,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     client_listeners.memcached_prefix = args.memcached_prefix.into();
     client_listeners.failed_writes = failed_writes;
     client_listeners.spool = var.clone();
-    client_listeners.segments = Some(segments);
+    client_listeners.segments = Some(segments.clone());
     let store = node.replica.engine().snapshots().store().url();
     tracing::info!(node = %id, %client_listeners, %store, "node listens");
     let (serving, certificates) = (node.serving.clone(), security.certificates.clone());
@@ -203,6 +203,8 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
             () = member.report(&node.serving, Some(meter::meter(var, args.memory))) => return None,
             () = shutdown.cancelled() => {}
         }
+        // A node that drains runs no SQL, so open transactions must end first.
+        segments.finish_transactions().await;
         Some(member.leave(&node, args.drain_timeout).await)
     });
     let Some(left) = left else {

@@ -23,7 +23,7 @@ use foldhash::fast::FixedState;
 
 use crate::{
     Limits,
-    packed::{Packed, pack_page, patch_between},
+    packed::{Packed, is_patch, pack_page, patch_between, patched, unpack_page},
 };
 
 /// The content of one page.
@@ -296,6 +296,44 @@ impl Database {
             self.changed.entry(1).or_default();
         }
         self.count = self.count_now;
+    }
+
+    /// Commits pages that the caller has stored already, so they are not changes. There must be no other changes.
+    ///
+    /// # Errors
+    /// Those of the source, and `InvalidData` if the pages do not fit.
+    pub(crate) fn follow(
+        &mut self,
+        page_bytes: usize,
+        count: u32,
+        changes: &Packed,
+    ) -> io::Result<()> {
+        if self.has_changes() || (0 < self.count && page_bytes != self.page_bytes) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        self.page_bytes = page_bytes;
+        let mut pages = Pages::new();
+        for (number, packed) in changes {
+            let page = if is_patch(packed) {
+                let mut older = vec![0; page_bytes];
+                self.read(&mut older, page_bytes as u64 * u64::from(number.saturating_sub(1)))?;
+                patched(older, packed)
+            } else {
+                unpack_page(packed, page_bytes)
+            };
+            pages.insert(*number, page.ok_or(io::ErrorKind::InvalidData)?);
+        }
+        (self.written, self.count_now, self.is_read_only) = (pages, count, false);
+        self.commit();
+        self.changed.clear();
+        Ok(())
+    }
+
+    /// The number in the first page that SQLite raises with each change of the schema.
+    pub(crate) fn schema_version(&mut self) -> io::Result<[u8; 4]> {
+        let mut version = [0; 4];
+        self.read(&mut version, 40)?;
+        Ok(version)
     }
 
     /// Sets the moment after which reads fail that need the source.

@@ -29,6 +29,8 @@ pub(crate) struct Findings {
     pub(crate) changes_connection: bool,
     /// True if the statement touches the database of temporary tables.
     pub(crate) uses_temp: bool,
+    /// True if it creates a temporary table, view or trigger.
+    pub(crate) creates_temp: bool,
     /// True if the statement inserts rows.
     pub(crate) inserts: bool,
     /// True if the statement does more than read or change rows.
@@ -109,6 +111,15 @@ fn judge_special(
     findings: &mut Findings,
 ) -> Result<Authorization, String> {
     let is_main = context.database_name == Some("main");
+    findings.creates_temp |= match context.action {
+        AuthAction::CreateTempTable { .. }
+        | AuthAction::CreateTempTrigger { .. }
+        | AuthAction::CreateTempView { .. } => true,
+        AuthAction::CreateTable { .. }
+        | AuthAction::CreateView { .. }
+        | AuthAction::CreateVtable { .. } => context.database_name == Some("temp"),
+        _ => false,
+    };
     match context.action {
         AuthAction::Transaction { operation } => findings.transaction = Some(operation),
         AuthAction::Savepoint { operation, .. } => {
@@ -190,7 +201,7 @@ fn judge_pragma(
 }
 
 /// The value of a PRAGMA that is on or off.
-fn switch(value: &str) -> Option<bool> {
+pub(crate) fn switch(value: &str) -> Option<bool> {
     match value.to_ascii_lowercase().as_str() {
         "on" | "true" | "yes" => Some(true),
         "off" | "false" | "no" => Some(false),

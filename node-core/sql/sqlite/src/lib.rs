@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //! - SQLite opens no file of the machine, except unnamed temporary ones below a limit.
-//! - A script is one transaction. It cannot end that transaction, attach a database or change how SQLite writes.
+//! - A script is one transaction, which it cannot end. Only a private session keeps one open between orders.
+//! - No statement can attach a database, or change how SQLite writes.
 //! - `unsafe` is in `vfs.rs`, `heap.rs` and `raw.rs` only.
 //!
 //! Calls: rusqlite. Called by: tako-segments, which runs [`worker::serve`] in processes of its own.
@@ -23,6 +24,7 @@ mod heap;
 mod items;
 mod output;
 mod packed;
+mod program;
 #[allow(unsafe_code, reason = "rusqlite lacks some functions of SQLite's C interface")]
 mod raw;
 mod sandbox;
@@ -42,7 +44,14 @@ pub use packed::{
     Packed, change_bytes, is_patch, overlay, pack_page, put_packed, shorten_patch, take_packed,
     unpack_page,
 };
+pub use program::{
+    Argument, Begin, ConnectionState, Counters, Description, End, FOREIGN_KEYS, Program, Statement,
+    StatementKind, StatementResult,
+};
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
 pub use sandbox::confine;
-pub use session::{Limits, Script, ScriptError, Session, Summary, Value, with_segment};
-pub use statements::{Extent, first_statement, skip_comments, split};
+pub use session::{
+    Limits, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary, Value, WRONG_ARGUMENTS,
+    with_segment,
+};
+pub use statements::{Extent, first_statement, skip_comments, split, statements_of};

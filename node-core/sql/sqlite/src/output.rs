@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::{ItemKind, put_item};
 
 /// Bytes that are gathered before they go out.
-const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
 
 /// The format of a script's result; see the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -241,12 +241,12 @@ fn put_array<'r>(out: &mut Vec<u8>, values: impl Iterator<Item = ValueRef<'r>>) 
     out.push(b']');
 }
 
-fn put_json(out: &mut Vec<u8>, value: &impl Serialize) {
+pub(crate) fn put_json(out: &mut Vec<u8>, value: &impl Serialize) {
     // Writing to memory cannot fail, and texts are valid JSON.
     let _ = serde_json::to_writer(out, value);
 }
 
-fn put_value(out: &mut Vec<u8>, value: ValueRef<'_>) {
+pub(crate) fn put_value(out: &mut Vec<u8>, value: ValueRef<'_>) {
     match value {
         ValueRef::Null => out.extend_from_slice(b"null"),
         ValueRef::Integer(number) => {

@@ -54,6 +54,12 @@ pub fn unpack_page(packed: &[u8], size: usize) -> Option<Page> {
     Some(page.into())
 }
 
+/// The page that a patch makes of its older content; `None` if it is damaged, or no patch.
+pub(crate) fn patched(mut older: Vec<u8>, patch: &[u8]) -> Option<Page> {
+    change(&mut older, patch.strip_prefix(&PATCH)?)?;
+    Some(older.into())
+}
+
 /// Applies changes to a page; `None` if they are damaged.
 fn change(page: &mut [u8], mut changes: &[u8]) -> Option<()> {
     while !changes.is_empty() {

@@ -14,10 +14,10 @@ unsafe extern "C" {
     pub(crate) safe fn atanh(x: f64) -> f64;
 }
 
-/// Sets `last_insert_rowid()` to 0, as on a new connection.
-pub(crate) fn forget_rowid(connection: &Connection) {
+/// Sets `last_insert_rowid()`. On a new connection it is 0.
+pub(crate) fn set_rowid(connection: &Connection, rowid: i64) {
     // SAFETY: the connection is open, and the call only stores a number in it.
-    unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) }
+    unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), rowid) }
 }
 
 /// Removes all modules of virtual tables but these from a new connection.

@@ -9,6 +9,8 @@ mod check;
 mod failure;
 mod params;
 mod prepared;
+mod private;
+mod program;
 mod rebuild;
 mod results;
 mod run;
@@ -33,12 +35,23 @@ use serde::{Deserialize, Serialize};
 pub use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use self::results::with_segment;
+pub(crate) use self::text::may_change_rows;
 use self::{
     failure::{Failure, unsent},
     prepared::KeptStatements,
 };
-use crate::{database::Database, functions, guard::Guard, output::Format, vfs};
+pub use self::{
+    program::{RESULT_TOO_LARGE, WRONG_ARGUMENTS},
+    results::with_segment,
+};
+use crate::{
+    Packed, Program, Statement,
+    database::Database,
+    functions,
+    guard::{Findings, Guard},
+    output::Format,
+    vfs,
+};
 
 /// The beginning of the error of a temporary file.
 const TEMPORARY: &str = "cannot use a temporary file";
@@ -102,6 +115,19 @@ pub struct Script {
     /// Name of the sender's token, by which a node shares its processes fairly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// Runs these statements in the place of `sql`. Earlier releases would ignore them, so such a script never goes
+    /// to another node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub program: Option<Box<Program>>,
+}
+
+impl Script {
+    /// Bytes of its statements.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let statements = self.program.iter().flat_map(|program| &program.statements);
+        self.sql.len() + statements.map(Statement::bytes).sum::<usize>()
+    }
 }
 
 /// The result of a script besides its rows.
@@ -165,6 +191,19 @@ struct Transaction {
     changes_connection: bool,
     /// True if there may be temporary tables afterwards.
     uses_temp: bool,
+    /// True if the client's own statements begin and end it (`private.rs`).
+    is_private: bool,
+    /// True if it began with an earlier order.
+    is_continued: bool,
+}
+
+impl Transaction {
+    /// Notes the state that a statement leaves. Fails if the guard has refused it.
+    fn note(&mut self, findings: &mut Findings) -> Result<(), ScriptError> {
+        self.changes_connection |= findings.changes_connection;
+        self.uses_temp |= findings.uses_temp;
+        findings.refusal.take().map_or(Ok(()), |refusal| Err(ScriptError::Sql(refusal)))
+    }
 }
 
 /// A database with its connection; see the module.
@@ -278,6 +317,20 @@ impl Session {
         })
     }
 
+    /// Takes over the pages that another session has committed. SQLite notices it as it would for a shared file.
+    pub(crate) fn follow(
+        &mut self,
+        page_bytes: usize,
+        count: u32,
+        changes: &Packed,
+    ) -> io::Result<()> {
+        let mut database = self.database.lock();
+        let before = database.schema_version()?;
+        database.follow(page_bytes, count, changes)?;
+        self.is_stale |= before != database.schema_version()?;
+        Ok(())
+    }
+
     /// Opens a new connection, if the present one has state that no script may meet.
     fn refresh(&mut self) -> Result<(), ScriptError> {
         if self.is_stale {
@@ -294,13 +347,7 @@ impl Session {
         work: impl FnOnce(&Self, &mut Transaction) -> Result<T, Failure>,
     ) -> Result<T, ScriptError> {
         self.refresh()?;
-        vfs::take_fault();
-        let now = Instant::now();
-        let last_moment = now.checked_add(Duration::from_millis(script.time_millis));
-        self.database.lock().set_read_only(script.is_read_only);
-        self.database.lock().fetch_until(last_moment);
-        let ends = now - self.begun + Duration::from_millis(time_millis);
-        self.ends_micros.store(ends.as_micros() as u64, Ordering::Relaxed);
+        let last_moment = self.start_the_clock(script, time_millis);
         let mut transaction = Transaction::default();
         let done =
             self.check_foreign_keys(!script.ignores_foreign_keys).and_then(|()| {
@@ -358,6 +405,18 @@ impl Session {
         u128::from(self.ends_micros.load(Ordering::Relaxed)) < self.begun.elapsed().as_micros()
     }
 
+    /// Gives the pages and SQLite the limits of a script. Returns the moment at which its whole time is over.
+    fn start_the_clock(&self, script: &Script, time_millis: u64) -> Option<Instant> {
+        vfs::take_fault();
+        let now = Instant::now();
+        let last_moment = now.checked_add(Duration::from_millis(script.time_millis));
+        self.database.lock().set_read_only(script.is_read_only);
+        self.database.lock().fetch_until(last_moment);
+        let ends = now - self.begun + Duration::from_millis(time_millis);
+        self.ends_micros.store(ends.as_micros() as u64, Ordering::Relaxed);
+        last_moment
+    }
+
     fn stop_the_clock(&self) {
         self.ends_micros.store(u64::MAX, Ordering::Relaxed);
         self.database.lock().fetch_until(None);
@@ -369,6 +428,9 @@ impl Session {
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
         transaction: &mut Transaction,
     ) -> Result<Summary, Failure> {
+        if let Some(program) = &script.program {
+            return self.run_program((script, program), sink, transaction);
+        }
         match &script.key {
             _ if script.is_check => self.check().map(|()| Summary::default()),
             Some(key) if !script.is_read_only => self.run_once(script, key, sink, transaction),

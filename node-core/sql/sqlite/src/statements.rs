@@ -6,16 +6,22 @@
 /// The statements of a script, without the semicolons. Parts with nothing but comments are left out.
 #[must_use]
 pub fn split(script: &str) -> Vec<&str> {
-    let mut statements = Vec::new();
-    let mut rest = script;
-    while !rest.is_empty() {
-        let Extent { length, has_words, .. } = first_statement(rest, &|_| false);
-        if has_words {
-            statements.push(rest[..length].trim_end_matches(';').trim());
+    statements_of(script).collect()
+}
+
+/// [`split`], one statement at a time.
+pub fn statements_of(mut script: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        while !script.is_empty() {
+            let Extent { length, has_words, .. } = first_statement(script, &|_| false);
+            let statement;
+            (statement, script) = script.split_at(length);
+            if has_words {
+                return Some(statement.trim_end_matches(';').trim());
+            }
         }
-        rest = &rest[length..];
-    }
-    statements
+        None
+    })
 }
 
 /// The first statement of a script.

@@ -4,7 +4,7 @@
 //! Open{session, pages} ─►                     Run{session, script} ─►
 //!                                             ◄─ Need{page}   pages ─►
 //!                                             ◄─ piece of rows, … ◄─ result
-//! Query, Write, Map ─►   ◄─ rows of all scripts ◄─ changed pages ◄─ BatchEnd
+//! Query, Write, Step, Map ─►   ◄─ rows of all scripts ◄─ changed pages ◄─ BatchEnd
 //! ```
 //! A large database is opened without its pages. While a script runs, the worker asks for those that it reads.
 //!
@@ -29,6 +29,7 @@ use self::batch::Batch;
 use crate::{
     database::{Database, PageSource, Pages},
     session::{Limits, Script, ScriptError, Session},
+    take_packed,
 };
 
 /// Bytes that are read or written at once. A usual answer fits, so it wakes the other process only once.
@@ -100,6 +101,20 @@ pub enum Order {
         /// True if they may take all their time.
         is_long: bool,
     },
+    /// Runs the next statement of a client's transaction, which stays open until the client ends it.
+    Step {
+        /// Number of the session.
+        session: u64,
+        /// A script with the statement as its program.
+        script: Script,
+        /// For the first statement: those that began the transaction.
+        opening: Option<Vec<String>>,
+    },
+    /// Takes over the pages of the next frame ([`crate::put_packed`]), which another session has committed.
+    Follow {
+        /// Number of the session.
+        session: u64,
+    },
     /// Runs a short script that only reads on each database of the next frame ([`crate::put_packed`]).
     Map {
         /// The script.
@@ -136,6 +151,9 @@ impl Order {
 pub struct BatchEnd {
     /// Results of the first scripts. The others did not run.
     pub results: Vec<Queried>,
+    /// After [`Order::Step`]: true if the transaction is still open.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_open: bool,
 }
 
 /// The result of one script of a batch.
@@ -185,6 +203,20 @@ impl Sessions {
                 let mut batch = Batch::new(self.is_timed && !is_long);
                 batch.write(self.session(session)?, scripts)?;
                 batch.send(output)?;
+            }
+            Order::Step { session, script, opening } => {
+                let mut batch = Batch::new(false);
+                batch.step(self.session(session)?, &script, opening.as_deref())?;
+                batch.send(output)?;
+            }
+            Order::Follow { session } => {
+                let (page_bytes, count, changes) = take_packed(&mut body.clone())?;
+                let session = self.session(session)?.as_mut().map_err(|error| error.clone());
+                let result = session.and_then(|session| {
+                    let followed = session.follow(page_bytes, count, &changes);
+                    followed.map_err(|error| ScriptError::Process(error.to_string()))
+                });
+                write_frame(output, Kind::Json, &serde_json::to_vec(&result.err())?)?;
             }
             Order::Map { script, limits } => {
                 let mut batch = Batch::new(self.is_timed);
@@ -278,10 +310,12 @@ pub fn serve(stream: UnixStream) -> io::Result<()> {
                 output.flush()?;
                 continue;
             }
-            Order::Open { .. } | Order::Map { .. } | Order::Load { .. } => match next()? {
-                Some((Kind::Pages, pages)) => pages,
-                _ => return Err(io::ErrorKind::InvalidData.into()),
-            },
+            Order::Open { .. } | Order::Follow { .. } | Order::Map { .. } | Order::Load { .. } => {
+                match next()? {
+                    Some((Kind::Pages, pages)) => pages,
+                    _ => return Err(io::ErrorKind::InvalidData.into()),
+                }
+            }
             _ => Vec::new(),
         };
         sessions.answer(order, pages.into(), &mut SharedWire(wire.clone()))?;

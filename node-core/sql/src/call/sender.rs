@@ -16,15 +16,15 @@ use crate::{Answer, Rows, SegmentError, SegmentId, Segments, deadline, pool::che
 /// Time that the upload of a file may take.
 const EXPORT_MILLIS: u64 = 60_000;
 /// Time that a script may wait at its node before it runs alone.
-const START: Duration = Duration::from_secs(15);
+pub(super) const START: Duration = Duration::from_secs(15);
 /// Interval at which a caller checks if the node that it waits for still lives.
 const LOOK: Duration = Duration::from_millis(200);
 
 /// Cancels a script at another node when it is dropped, unless the script has ended.
-struct Ticket {
-    client: Arc<QuorumClient>,
-    node: NodeId,
-    number: Option<u64>,
+pub(super) struct Ticket {
+    pub(super) client: Arc<QuorumClient>,
+    pub(super) node: NodeId,
+    pub(super) number: Option<u64>,
 }
 
 impl Drop for Ticket {
@@ -212,7 +212,7 @@ async fn fetch_pages(
 
 /// Calls a node, but gives up when the node stops answering other calls too. A script may run for long. With the
 /// deadline alone, clients of a dead machine would wait for all of it.
-async fn call_while_live(
+pub(super) async fn call_while_live(
     client: &QuorumClient,
     node: &NodeId,
     deadline: Duration,

@@ -169,13 +169,19 @@ impl SegmentService for Service {
                 let done = self.0.task_here(client, task).await;
                 return done.map_err(|error| RpcError::nothing_done(error.to_string()));
             }
-            let id = SegmentId::new(call.segment.as_bytes())
-                .map_err(|error| invalid(error.to_string()))?;
             let cancelled = CancellationToken::new();
             let _cancellable = call.ticket.map(|ticket| {
                 self.0.tickets.lock().insert(ticket, cancelled.clone());
                 Cancellable(&self.0, ticket)
             });
+            if let Some(call) = &call.pipeline {
+                let answer =
+                    cancelled.run_until_cancelled(self.0.answer_pipeline(client, call)).await;
+                return answer
+                    .unwrap_or_else(|| Err(RpcError::new(ErrorKind::Closed, "it was cancelled")));
+            }
+            let id = SegmentId::new(call.segment.as_bytes())
+                .map_err(|error| invalid(error.to_string()))?;
             let answer =
                 cancelled.run_until_cancelled(self.0.answer(client, &id, call, &body)).await;
             let answer =

@@ -11,7 +11,10 @@ use tako_flatbuf::{ChangeOutcome, SegmentHead};
 use tako_node_core::replication::{QuorumClient, Rounds};
 use tako_sqlite::{Script, ScriptError};
 use tako_types::{Version, limits::SEGMENT_WRITERS_MAX};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::SemaphorePermit,
+    time::{Instant, sleep},
+};
 
 use super::{Base, IN_A_ROW, Job, LastCommit, SETTLE_PAUSE, queue::Queue};
 use crate::{
@@ -45,8 +48,18 @@ pub(super) struct Attempt<'a> {
     pool: &'a Pool,
     client: &'a Arc<QuorumClient>,
     id: &'a SegmentId,
-    /// True if the first script took too long among others, and runs alone.
-    is_long: bool,
+    source: Source<'a>,
+}
+
+/// The session that makes the changes.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    /// The writer's session, which short scripts share.
+    Shared,
+    /// The session of a script that took too long among others, and runs alone.
+    Long,
+    /// The session of an open transaction, with its changes.
+    Transaction(&'a Ran),
 }
 
 impl<'a> Attempt<'a> {
@@ -56,10 +69,51 @@ impl<'a> Attempt<'a> {
         id: &'a SegmentId,
         queue: &Queue,
     ) -> Result<Self, SegmentError> {
-        let no_sql = || SegmentError::Unavailable("this process runs no SQL".into());
-        let pool = segments.pool.as_deref().ok_or_else(no_sql)?;
         let is_long = queue.batch.first().is_some_and(|job| job.lane == Lane::Long);
-        Ok(Self { segments, pool, client, id, is_long })
+        let source = if is_long { Source::Long } else { Source::Shared };
+        Ok(Self { segments, pool: segments.sql_pool()?, client, id, source })
+    }
+
+    pub(super) fn of_transaction(
+        segments: &'a Segments,
+        client: &'a Arc<QuorumClient>,
+        id: &'a SegmentId,
+        ran: &'a Ran,
+    ) -> Result<Self, SegmentError> {
+        Ok(Self {
+            segments,
+            pool: segments.sql_pool()?,
+            client,
+            id,
+            source: Source::Transaction(ran),
+        })
+    }
+
+    /// Commits the changes of a transaction. Leaves the base of the next commit, if that is known.
+    pub(super) async fn commit_pages(
+        &self,
+        Base { version, mut head, last }: Base,
+        ran: &Ran,
+        base: &mut Option<Base>,
+    ) -> Result<Outcome, SegmentError> {
+        let _place = self.place().await;
+        let (rounds, spilled) = tokio::join!(
+            biased;
+            self.first_round(last, version),
+            runs::spill(self.client, self.id, &mut head, &self.segments.sizes),
+        );
+        spilled?;
+        apply(&mut head, ran.page_bytes, ran.count, ran.changes.clone())?;
+        self.write_head(version, head, rounds, base).await
+    }
+
+    /// Waits until few enough commits are under way. Replicas keep only so many promises, so more at once would end
+    /// with unknown outcomes.
+    async fn place(&self) -> Option<SemaphorePermit<'a>> {
+        let partitions_log2 = self.client.replica_client().config.current().partitions_log2();
+        let (partition, places) =
+            (self.id.key().partition(partitions_log2), &self.segments.commits);
+        places[usize::from(partition.0) % places.len()].acquire().await.ok()
     }
 
     /// Runs the first scripts once and commits them together. Leaves the base of the next commit, if that is known.
@@ -74,11 +128,7 @@ impl<'a> Attempt<'a> {
             Some(base) => base,
             None => Base::load(client, id).await?,
         };
-        // Replicas keep only so many promises. More commits at once would end with unknown outcomes.
-        let partition =
-            id.key().partition(client.replica_client().config.current().partitions_log2());
-        let turns = &segments.commits;
-        let _turn = turns[usize::from(partition.0) % turns.len()].acquire().await;
+        let _place = self.place().await;
         let lease = match self.open_session(&mut queue.batch, version, &head).await? {
             Ok(lease) => lease,
             Err(outcome) => return Ok(outcome),
@@ -147,7 +197,7 @@ impl<'a> Attempt<'a> {
     ) -> Ran {
         queue.gather().await;
         let ran = run_all(&mut lease, self.id, exists, &mut queue.batch, results).await;
-        if self.is_long {
+        if matches!(self.source, Source::Long) {
             lease.close(self.id).await;
         }
         ran
@@ -156,7 +206,7 @@ impl<'a> Attempt<'a> {
     /// The first round of the head's conditional write: the one that the last commit prepared, or a new one.
     /// A long script gets none, because the round would be old by its end.
     async fn first_round(&self, last: Option<LastCommit>, version: Option<Version>) -> Rounds {
-        if self.is_long {
+        if matches!(self.source, Source::Long) {
             return Rounds::default();
         }
         let last = last.filter(|last| last.at.elapsed() < IN_A_ROW);
@@ -176,7 +226,7 @@ impl<'a> Attempt<'a> {
         mut rounds: Rounds,
         base: &mut Option<Base>,
     ) -> Result<Outcome, SegmentError> {
-        let Self { segments, pool, client, id, is_long } = *self;
+        let Self { segments, pool, client, id, source } = *self;
         let sizes = &segments.sizes;
         let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
         if longest.min(HEAD_SLACK * sizes.head_bytes) < runs::head_bytes(&head) {
@@ -206,9 +256,15 @@ impl<'a> Attempt<'a> {
             }
             Err(error) => Err(error),
         };
-        let version = written.as_ref().ok().copied().flatten();
-        // The session for short scripts lacks the changes of a long one.
-        pool.lease_to_write(id).await.settle(id, version.filter(|_| !is_long)).await;
+        let new = written.as_ref().ok().copied().flatten();
+        let mut lease = pool.lease_to_write(id).await;
+        // Only a session that has the changes gets their version.
+        match source {
+            Source::Shared => lease.settle(id, new).await,
+            Source::Long => lease.settle(id, None).await,
+            Source::Transaction(ran) => lease.catch_up(id, (version, new), ran).await,
+        }
+        drop(lease);
         let Some(version) = written? else { return Ok(Outcome::Again) };
         let last = Some(LastCommit { at: Instant::now(), prepared: rounds.first });
         *base = Some(Base { version: Some(version), head, last });
@@ -280,7 +336,7 @@ async fn run_all(
     }
     let (lane, mut bytes) = (first.lane, 0);
     let shares = |job: &&Job| {
-        bytes += job.script.sql.len();
+        bytes += job.script.bytes();
         job.lane == Lane::Short && !job.script.is_first && bytes < BATCH_BYTES
     };
     let count = jobs.iter().take_while(shares).count().max(1);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use tako_sqlite::Script;
 use tokio::{
-    sync::{Mutex, OwnedMutexGuard, oneshot},
-    time::sleep_until,
+    sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, oneshot},
+    time::{Instant, sleep_until},
 };
 
 use crate::{
@@ -22,6 +22,9 @@ pub(crate) struct Job {
     /// [`Lane::Long`] once it took too long among others. Then it runs alone.
     pub(super) lane: Lane,
     limit: TimeLimit,
+    pub(super) since: Instant,
+    /// Its place among those that wait for open transactions.
+    pub(super) room: Option<OwnedSemaphorePermit>,
     /// Dropped before `held`, so a sender that gets the lock sees if the writer has ended.
     pub(super) answer: oneshot::Sender<Result<Answer, SegmentError>>,
     lock: Arc<Mutex<()>>,
@@ -40,7 +43,8 @@ impl Job {
         let (answer, answered) = oneshot::channel();
         let (limit, lock) = (TimeLimit::of(&script), Arc::<Mutex<()>>::default());
         let sender = Sender { limit, answered, lock: lock.clone() };
-        (Self { script, lane: Lane::Short, limit, answer, lock, held: None }, sender)
+        let (lane, since) = (Lane::Short, Instant::now());
+        (Self { script, lane, limit, since, room: None, answer, lock, held: None }, sender)
     }
 
     /// The script to run, with the time that it has left; `None` if its sender has given up.

@@ -77,6 +77,7 @@ impl Segments {
     /// Those of starting a thread.
     pub fn watch_memory(&self, memory: u64) -> io::Result<()> {
         // A node's reducers are in the pool of all its processes.
+        self.reducers.private.fit_into(memory);
         let pool = Arc::downgrade(&self.reducers);
         let watcher = thread::Builder::new().name("sql-memory".into()).spawn(move || {
             while let Some(pause) = pool.upgrade().map(|pool| pool.look(memory)) {
@@ -122,7 +123,8 @@ impl Pool {
     /// Ends the retired processes that are idle. Returns `true` if there was one.
     fn end_retired(&self) -> bool {
         let idle = self.lanes.iter().flatten().filter_map(|slot| slot.try_lock().ok());
-        0 < idle.filter_map(|mut slot| slot.0.take_if(|worker| worker.is_retired())).count()
+        let ended = idle.filter_map(|mut slot| slot.0.take_if(|worker| worker.is_retired()));
+        0 < ended.count() + self.private.end_retired()
     }
 }
 

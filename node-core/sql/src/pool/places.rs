@@ -1,4 +1,4 @@
-//! Shares the processes for long scripts among tokens and segments.
+//! Shares the processes for long scripts, or for open transactions, among tokens and segments.
 //!
 //! A running script is never stopped for another one. So places must stay free for those who come later: the more a
 //! token or a segment holds, the more it must leave. Of 8 places, one segment gets 4 and one token 5. A place that
@@ -65,6 +65,11 @@ impl Places {
                 return place;
             }
         }
+    }
+
+    /// Number of places that nobody holds.
+    pub(super) fn free(&self) -> usize {
+        self.0.lock().holders.iter().filter(|holder| holder.is_none()).count()
     }
 
     /// Changes the state, and hands out the places that this allows.

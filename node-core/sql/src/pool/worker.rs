@@ -130,6 +130,16 @@ impl Worker {
         self.process.as_ref().is_some_and(|process| process.is_killed())
     }
 
+    /// True if the process has ended while it was idle, such as by a signal.
+    pub(super) fn has_ended(&self) -> bool {
+        let Link::Stream(stream) = &self.link else { return false };
+        // An idle process sends nothing, so this can only find the end of the stream.
+        !stream
+            .get_ref()
+            .try_read(&mut [0])
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
     /// Sends an order; `pages` is the frame that follows some orders.
     async fn order(&mut self, order: Order, pages: Option<Bytes>) -> io::Result<()> {
         let stream = match &mut self.link {
@@ -193,6 +203,10 @@ impl Worker {
             Some(session) => self.order(Order::Close { session: session.number }, None).await,
             None => Ok(()),
         }
+    }
+
+    pub(super) async fn close_all(&mut self) -> io::Result<()> {
+        self.make_room(OPEN_MAX, 0).await
     }
 
     /// Sends the orders that have no answer.
@@ -268,7 +282,7 @@ impl Worker {
         let (_, mut rows) = self.answer(which).await?;
         let (_, mut changes) = self.answer(which).await?;
         let (_, end) = self.answer(which).await?;
-        let BatchEnd { results } = serde_json::from_slice(&end)?;
+        let BatchEnd { results, is_open } = serde_json::from_slice(&end)?;
         let one = |queried| match queried {
             Queried::Rows(length) if rows.len() < length => Err(io::ErrorKind::InvalidData.into()),
             Queried::Rows(length) => Ok(Some(Ok(rows.split_to(length)))),
@@ -278,7 +292,7 @@ impl Worker {
         let results = results.into_iter().map(one).collect::<io::Result<_>>()?;
         let (page_bytes, count, changes) =
             if changes.is_empty() { Default::default() } else { take_packed(&mut changes)? };
-        Ok(Ran { results, changes, page_bytes, count })
+        Ok(Ran { results, changes, page_bytes, count, is_open })
     }
 
     /// Carries out an order, and passes its rows on as they come. Returns SQLite's error, if there is one.

@@ -18,6 +18,12 @@ use crate::{guard::Findings, output::Output, raw, skip_comments};
 /// PRAGMAs without effect that SQLite answers with the value in force.
 const ECHOED: [&str; 3] = ["busy_timeout", "journal_mode", "locking_mode"];
 
+/// The statement that answers in the place of such a PRAGMA.
+pub(super) fn echo(findings: &Findings) -> Option<String> {
+    let name = findings.ignored.as_ref()?;
+    ECHOED.iter().any(|it| it.eq_ignore_ascii_case(name)).then(|| format!("PRAGMA {name}"))
+}
+
 /// A script under way.
 struct Run<'a> {
     session: &'a Session,
@@ -46,7 +52,7 @@ impl Session {
         let statements = &Statements::of(&script.sql)?;
         let kept = &mut *self.kept.borrow_mut();
         kept.begin_script();
-        raw::forget_rowid(&self.connection);
+        raw::set_rowid(&self.connection, 0);
         let before = self.connection.total_changes();
         let mut run = Run {
             session: self,
@@ -95,7 +101,7 @@ impl Run<'_> {
         // Without parameters, the values are in the text, so it seldom comes again.
         let may_repeat = !self.script.params.is_null();
         let (prepared, mut findings) = self.kept.prepare(connection, guard, sql, may_repeat);
-        self.note(&mut findings)?;
+        self.transaction.note(&mut findings)?;
         if self.transaction.is_shared && findings.is_special && findings.transaction.is_none() {
             return Err(together::apart());
         }
@@ -116,10 +122,8 @@ impl Run<'_> {
         if let Some(checks) = findings.foreign_keys.filter(|_| !is_explained) {
             return self.set_foreign_keys(checks);
         }
-        if let Some(name) = &findings.ignored
-            && ECHOED.iter().any(|it| it.eq_ignore_ascii_case(name))
-        {
-            return self.step(&mut connection.prepare(&format!("PRAGMA {name}"))?, at);
+        if let Some(pragma) = echo(&findings) {
+            return self.step(&mut connection.prepare(&pragma)?, at);
         }
         self.params.bind(statement)?;
         if !is_explained {
@@ -127,7 +131,7 @@ impl Run<'_> {
         }
         let stepped = self.step(statement, at);
         // Virtual tables and some PRAGMAs prepare further statements while they run.
-        self.note(&mut guard.take())?;
+        self.transaction.note(&mut guard.take())?;
         match stepped {
             Err(Failure::Sqlite(error))
                 if !findings.dropped.is_empty()
@@ -141,13 +145,6 @@ impl Run<'_> {
             }
             stepped => stepped,
         }
-    }
-
-    /// Notes the state that a statement leaves. Fails if the guard has refused it.
-    fn note(&mut self, findings: &mut Findings) -> Result<(), ScriptError> {
-        self.transaction.changes_connection |= findings.changes_connection;
-        self.transaction.uses_temp |= findings.uses_temp;
-        findings.refusal.take().map_or(Ok(()), |refusal| Err(ScriptError::Sql(refusal)))
     }
 
     /// Leaves out a `BEGIN` at the start of the script, and a `COMMIT` at its end: it is a transaction anyway.

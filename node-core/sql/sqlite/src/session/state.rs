@@ -46,7 +46,7 @@ impl Session {
 }
 
 /// True if a name that ends with `changes` stands before brackets without arguments. Quotes do not hide it.
-fn calls_changes(sql: &str) -> bool {
+pub(super) fn calls_changes(sql: &str) -> bool {
     const NAME: &[u8] = b"changes";
     let is_call = |at: usize| {
         let rest = skip_comments(sql[at + NAME.len()..].trim_start_matches(['"', '`', ']']));

@@ -99,6 +99,11 @@ pub(super) fn may_insert(sql: &str) -> bool {
     ["insert", "replace", "with"].iter().any(|word| after_word(sql, word).is_some())
 }
 
+/// True if a statement begins as one can that changes rows.
+pub(crate) fn may_change_rows(sql: &str) -> bool {
+    may_insert(sql) || ["update", "delete"].iter().any(|word| after_word(sql, word).is_some())
+}
+
 /// The first word after any comments, and the rest.
 fn first_word(sql: &str) -> (&str, &str) {
     let sql = skip_comments(sql);

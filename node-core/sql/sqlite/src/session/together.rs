@@ -27,6 +27,11 @@ pub(super) fn apart() -> Failure {
 }
 
 impl Session {
+    /// True if the schema may have a foreign key that only a commit checks.
+    pub(super) fn may_defer(&self) -> Result<bool, Failure> {
+        Ok(self.connection.prepare_cached(MAY_DEFER)?.exists([])?)
+    }
+
     /// Commits the first scripts together, and returns the rows of each. The caller runs the others one by one;
     /// these may be all. Time counts only if `is_timed`.
     pub(crate) fn run_together(&mut self, scripts: &[Script], is_timed: bool) -> Vec<Vec<u8>> {
@@ -47,7 +52,7 @@ impl Session {
         let time_millis = most_urgent.time_millis.min(if is_timed { MILLIS_MAX } else { u64::MAX });
         let begun = Instant::now();
         let committed = self.transact(most_urgent, time_millis, |session, transaction| {
-            if session.connection.prepare_cached(MAY_DEFER)?.exists([])? {
+            if session.may_defer()? {
                 return Err(apart());
             }
             transaction.is_shared = true;

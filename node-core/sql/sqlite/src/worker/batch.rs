@@ -93,11 +93,33 @@ impl Batch {
                 break;
             }
         }
-        if let Ok(session) = session {
-            let mut database = session.database().lock();
-            let changes = database.take_changes()?;
-            put_packed(&mut self.changes, database.page_bytes(), database.count(), &changes);
+        session.as_ref().map_or(Ok(()), |session| self.take_changes(session))
+    }
+
+    /// Runs one statement of an open transaction. There are changed pages only if it has committed.
+    pub(super) fn step(
+        &mut self,
+        session: &mut Result<Session, ScriptError>,
+        script: &Script,
+        opening: Option<&[String]>,
+    ) -> io::Result<()> {
+        let result = session.as_mut().map_err(|error| error.clone()).and_then(|session| {
+            session.run_in_transaction(script, opening, &mut |piece| self.rows.write_all(piece))
+        });
+        if result.is_err() {
+            self.rows.clear();
         }
+        self.end
+            .results
+            .push(result.map_or_else(Queried::Failed, |()| Queried::Rows(self.rows.len())));
+        self.end.is_open = session.as_ref().is_ok_and(Session::is_in_transaction);
+        session.as_ref().map_or(Ok(()), |session| self.take_changes(session))
+    }
+
+    fn take_changes(&mut self, session: &Session) -> io::Result<()> {
+        let mut database = session.database().lock();
+        let changes = database.take_changes()?;
+        put_packed(&mut self.changes, database.page_bytes(), database.count(), &changes);
         Ok(())
     }
 

@@ -1,0 +1,148 @@
+//! Sends the request of a stream to its node, and answers it there.
+//!
+//! A request of an open transaction goes only to the node that has it. Any other goes to the segment's writer, and
+//! to the next replica only if it cannot have committed.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use tako_flatbuf::{Request, Response, RpcError};
+use tako_node_core::replication::QuorumClient;
+use tako_sqlite::{End, StatementResult};
+use tako_types::{ErrorKind, NodeId, PartitionId};
+
+use super::{
+    Call,
+    sender::{START, Ticket, call_while_live},
+};
+use crate::{
+    Baton, ErrorCode, Pipeline, PipelineResult, SegmentId, Segments, StepResult, StreamError,
+    deadline, stream::REQUEST_TIME,
+};
+
+const STOPS: &str = "this node stops";
+
+/// The request, within a [`Call`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct PipelineCall {
+    segment: String,
+    pipeline: Pipeline,
+}
+
+/// The answer. The lines of all results follow each other in its body.
+type Reply = Result<(Baton, Vec<Sent>), StreamError>;
+
+/// A [`StepResult`], with the length of its lines in their place.
+#[derive(Serialize, Deserialize)]
+enum Sent {
+    Skipped,
+    Done(usize, End),
+    Failed(StreamError),
+    Autocommit(bool),
+}
+
+impl Segments {
+    /// Runs a request at its node, which may be this one.
+    pub(crate) async fn send_pipeline(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        pipeline: Pipeline,
+    ) -> Result<PipelineResult, StreamError> {
+        let holder = pipeline.baton.node().cloned();
+        let nodes = holder.clone().map_or_else(|| client.changers_of(&id.key()), |node| vec![node]);
+        let mut reason = "no node serves this database now".to_owned();
+        for node in nodes {
+            if client.replica_client().is_local(&node) && self.pool.is_some() {
+                if self.streams.passes_on(&pipeline) {
+                    continue;
+                }
+                return self.run_pipeline_here(client, id, &pipeline).await;
+            }
+            let error = match call(client, &node, id, &pipeline).await {
+                Ok(answered) => return answered,
+                Err(error) => error,
+            };
+            let is_refused =
+                error.did_nothing() || matches!(error.kind, ErrorKind::Invalid | ErrorKind::Busy);
+            // With a transaction, an earlier sending of this request may have committed.
+            if (!is_refused || holder.is_some()) && pipeline.may_commit() {
+                return Err(StreamError::unknown(&error.message));
+            }
+            reason = match error.kind {
+                ErrorKind::Invalid => format!("{node} may run an older release: {}", error.message),
+                _ => error.message,
+            };
+        }
+        Err(match holder {
+            Some(_) => StreamError::lost(&reason),
+            None => ErrorCode::Unavailable.with(reason),
+        })
+    }
+
+    /// Answers the request of another process.
+    pub(super) async fn answer_pipeline(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        PipelineCall { segment, pipeline }: &PipelineCall,
+    ) -> Result<(Bytes, Bytes), RpcError> {
+        let id = SegmentId::new(segment.as_bytes());
+        let id = id.map_err(|error| RpcError::new(ErrorKind::Invalid, error.to_string()))?;
+        if self.streams.passes_on(pipeline) {
+            return Err(RpcError::nothing_done(STOPS));
+        }
+        let mut body = BytesMut::new();
+        let sent = |result| match result {
+            StepResult::Skipped => Sent::Skipped,
+            StepResult::Done(StatementResult { lines, end }) => {
+                body.extend_from_slice(&lines);
+                Sent::Done(lines.len(), end)
+            }
+            StepResult::Failed(error) => Sent::Failed(error),
+            StepResult::Autocommit(is) => Sent::Autocommit(is),
+        };
+        let ran = self.run_pipeline_here(client, &id, pipeline).await;
+        let reply: Reply = ran.map(|ran| (ran.baton, ran.results.into_iter().map(sent).collect()));
+        Ok((serde_json::to_vec(&reply).unwrap_or_default().into(), body.freeze()))
+    }
+}
+
+/// Sends a request to another node. The outer error means that there is no answer.
+async fn call(
+    client: &Arc<QuorumClient>,
+    node: &NodeId,
+    id: &SegmentId,
+    pipeline: &Pipeline,
+) -> Result<Result<PipelineResult, StreamError>, RpcError> {
+    let mut ticket =
+        Ticket { client: client.clone(), node: node.clone(), number: Some(rand::random()) };
+    let pipeline = Some(Box::new(PipelineCall {
+        segment: id.as_str().to_owned(),
+        pipeline: pipeline.clone(),
+    }));
+    let call = Call { pipeline, ticket: ticket.number, ..Call::default() }.encode();
+    let request = Request::Segment { partition: PartitionId(0), call, body: Bytes::new() };
+    let response =
+        call_while_live(client, node, 2 * deadline(client) + START + REQUEST_TIME, request).await?;
+    ticket.number = None;
+    let malformed = || RpcError::new(ErrorKind::Internal, "the answer cannot be read");
+    let Response::Segment { answer, mut body } = response else { return Err(malformed()) };
+    let (baton, sent) = match serde_json::from_slice::<Reply>(&answer).map_err(|_| malformed())? {
+        Ok(reply) => reply,
+        Err(error) => return Ok(Err(error)),
+    };
+    let result = |sent| match sent {
+        Sent::Skipped => Ok(StepResult::Skipped),
+        Sent::Done(length, _) if body.len() < length => Err(malformed()),
+        Sent::Done(length, end) => {
+            Ok(StepResult::Done(StatementResult { lines: body.split_to(length), end }))
+        }
+        Sent::Failed(error) => Ok(StepResult::Failed(error)),
+        Sent::Autocommit(is) => Ok(StepResult::Autocommit(is)),
+    };
+    Ok(Ok(PipelineResult {
+        baton,
+        results: sent.into_iter().map(result).collect::<Result<_, _>>()?,
+    }))
+}

@@ -1,0 +1,141 @@
+//! The turn: a segment's writer lends it to one open transaction at a time, and commits nothing else meanwhile.
+//!
+//! ```text
+//! ask ─► the writer reads the head from a majority ─► Turn ─► changed pages ─► the writer commits them
+//! ```
+//! The turn only keeps transactions from failing at their commit. Safety rests on the conditional write alone.
+//!
+//! Invariant: the writer's task makes the commit, so a client that leaves cannot interrupt it.
+
+use std::sync::Arc;
+
+use tako_flatbuf::SegmentHead;
+use tako_node_core::replication::QuorumClient;
+use tokio::{sync::oneshot, time::timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Base,
+    attempt::{Attempt, Outcome},
+    queue::{PATIENCE, Queue, Waiter},
+};
+use crate::{
+    SegmentError, SegmentId, Segments, StreamError, TRIES,
+    head::Mark,
+    pool::{Private, Ran},
+};
+
+/// A transaction that waits for the turn.
+pub(crate) type Ask = oneshot::Sender<Result<Turn, SegmentError>>;
+
+/// The right to write a segment next. Dropping it gives it back.
+pub(crate) struct Turn {
+    /// The content that the segment has.
+    pub(crate) mark: Mark,
+    pub(crate) head: SegmentHead,
+    wanted: CancellationToken,
+    back: oneshot::Sender<Commit>,
+}
+
+/// Pages that SQLite has committed, and that the writer is to store.
+struct Commit {
+    session: Private,
+    ran: Ran,
+    answer: oneshot::Sender<Result<(), StreamError>>,
+}
+
+impl Turn {
+    /// A token that is cancelled once others wait for the turn.
+    pub(crate) fn wanted(&self) -> CancellationToken {
+        self.wanted.clone()
+    }
+
+    /// Stores the changes of a session, and gives the turn back.
+    pub(crate) async fn commit(self, session: Private, ran: Ran) -> Result<(), StreamError> {
+        let (answer, answered) = oneshot::channel();
+        // If this fails, so does the wait.
+        let _ = self.back.send(Commit { session, ran, answer });
+        answered.await.unwrap_or_else(|_| Err(StreamError::unknown("the writer has ended")))
+    }
+}
+
+impl Segments {
+    /// Waits for the turn of a segment.
+    pub(crate) async fn take_turn(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+    ) -> Result<Turn, StreamError> {
+        self.activity.count(id);
+        let crowded = || StreamError::busy("too many transactions wait to write; retry");
+        let _room = self.waiters.try_acquire().map_err(|_| crowded())?;
+        let (ask, given) = oneshot::channel();
+        self.enqueue(client, id, Waiter::Transaction(ask))?;
+        let late =
+            |_| StreamError::busy(&format!("other transactions kept it for {PATIENCE:?}; retry"));
+        Ok(timeout(PATIENCE, given).await.map_err(late)?.map_err(|_| crowded())??)
+    }
+
+    /// Lends the turn to the transaction that has waited longest, if there is one, and commits it.
+    pub(super) async fn lend_turn(
+        &self,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        queue: &mut Queue,
+        base: &mut Option<Base>,
+    ) {
+        let Some(ask) = queue.next_ask() else { return };
+        // Another node may have committed, and the transaction's results leave before its own write shows that.
+        let Base { version, head, .. } = match Base::load(client, id).await {
+            Ok(newest) => {
+                let known = base.take().filter(|known| known.version == newest.version);
+                base.insert(known.unwrap_or(newest))
+            }
+            Err(error) => return drop(ask.send(Err(error))),
+        };
+        let (wanted, (back, returned)) = (CancellationToken::new(), oneshot::channel());
+        let turn = Turn {
+            mark: Mark::of(*version, head),
+            head: head.clone(),
+            wanted: wanted.clone(),
+            back,
+        };
+        drop(ask.send(Ok(turn)));
+        let returned = tokio::select! {
+            biased;
+            returned = returned => returned,
+            never = queue.hold(&self.waiters, &wanted) => match never {},
+        };
+        let Ok(Commit { session, ran, answer }) = returned else { return };
+        let committed = self.commit_transaction(client, id, (session.mark(), &ran), base).await;
+        if let (Ok(()), Some(Base { version, head, .. })) = (&committed, &base) {
+            // Before the answer, so that the client's next transaction finds it.
+            session.keep(Some(Mark::of(*version, head)));
+        }
+        let _ = answer.send(committed);
+    }
+
+    /// Stores changes on top of the content `mark`. After success, `base` is this commit or `None`.
+    async fn commit_transaction(
+        &self,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        (mark, ran): (Mark, &Ran),
+        base: &mut Option<Base>,
+    ) -> Result<(), StreamError> {
+        let attempt = Attempt::of_transaction(self, client, id, ran)?;
+        for _ in 0..TRIES {
+            let old = match base.take() {
+                Some(base) => base,
+                None => Base::load(client, id).await?,
+            };
+            if Mark::of(old.version, &old.head) != mark {
+                break;
+            }
+            if let Outcome::Done(_) = attempt.commit_pages(old, ran, base).await? {
+                return Ok(());
+            }
+        }
+        Err(StreamError::busy("another node has written it meanwhile; run the transaction again"))
+    }
+}

@@ -1,0 +1,371 @@
+//! Runs the steps of one request, and chooses the place of each statement.
+//!
+//! A statement outside a transaction is a script, so it shares its commit with others. So are several such
+//! statements in a row, and a transaction that begins and commits within the request. If that script fails, it has
+//! stored nothing. Its statements then run again one by one, because later steps may depend on the error.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tako_node_core::replication::QuorumClient;
+use tako_sqlite::{
+    Begin, ConnectionState, End, FOREIGN_KEYS, Program, RESULT_TOO_LARGE, Script, ScriptError,
+    Statement, StatementKind, StatementResult,
+};
+use tokio::time::Instant;
+
+use super::{
+    Action, Baton, ErrorCode, Pipeline, PipelineResult, REQUEST_TIME, Step, StepResult,
+    StreamError,
+    error::too_slow,
+    transaction::{After, Context, Transaction, is_short},
+};
+use crate::{SegmentError, SegmentId, Segments, image::Image};
+
+/// Most bytes of all results of a request.
+const RESULT_BYTES_MAX: usize = 16 << 20;
+
+/// Most statements outside a transaction that run as one script.
+const GROUP_MAX: usize = 1_000;
+
+/// Statements for one script, each with the place of its step.
+type Planned<'a> = Vec<(usize, &'a Statement)>;
+
+/// A request under way.
+pub(super) struct Run<'a> {
+    context: Context<'a>,
+    pipeline: &'a Pipeline,
+    connection: ConnectionState,
+    transaction: Option<Box<Transaction>>,
+    /// The results so far, so also the place of the next step.
+    results: Vec<StepResult>,
+    result_bytes: usize,
+    has_committed: bool,
+    /// The steps before this one run one by one, because they have failed as a script.
+    alone_until: usize,
+    ends: Instant,
+}
+
+/// The results of a request, and the state that it leaves.
+pub(super) type Left = (Vec<StepResult>, ConnectionState, Option<Box<Transaction>>);
+
+impl<'a> Run<'a> {
+    pub(super) fn new(
+        segments: &'a Arc<Segments>,
+        client: &'a Arc<QuorumClient>,
+        id: &'a SegmentId,
+        pipeline: &'a Pipeline,
+    ) -> Self {
+        let (token, may_write) = (pipeline.token.as_deref(), pipeline.may_write);
+        Self {
+            context: Context { segments, client, id, token, may_write },
+            pipeline,
+            connection: pipeline.baton.connection.clone(),
+            transaction: None,
+            results: Vec::with_capacity(pipeline.steps.len()),
+            result_bytes: 0,
+            has_committed: false,
+            alone_until: 0,
+            ends: Instant::now() + REQUEST_TIME,
+        }
+    }
+
+    /// Runs steps that need no database.
+    pub(super) async fn without_node(self) -> Result<PipelineResult, StreamError> {
+        let (results, connection, _) = self.with(None).await?;
+        Ok(PipelineResult { baton: Baton::without_transaction(connection), results })
+    }
+
+    /// Runs all steps. They continue `transaction`.
+    pub(super) async fn with(
+        mut self,
+        transaction: Option<Box<Transaction>>,
+    ) -> Result<Left, StreamError> {
+        self.transaction = transaction;
+        match self.all_steps().await {
+            Ok(()) => Ok((self.results, self.connection, self.transaction)),
+            Err(error) if self.has_committed && error.code != ErrorCode::OutcomeUnknown => {
+                Err(StreamError::unknown(&format!("a step failed after a commit: {error}")))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn all_steps(&mut self) -> Result<(), StreamError> {
+        while let Some(step) = self.pipeline.steps.get(self.results.len()) {
+            let is_autocommit = self.transaction.is_none();
+            let result = match &step.action {
+                _ if !self.is_due(step, is_autocommit) => StepResult::Skipped,
+                Action::TellAutocommit => StepResult::Autocommit(is_autocommit),
+                Action::Fail(error) => StepResult::Failed(error.clone()),
+                Action::End(error) => return Err(error.clone()),
+                Action::Run(statement) => {
+                    match (StatementKind::of(statement), self.transaction.take()) {
+                        (kind, Some(transaction)) => {
+                            Box::pin(self.inside(transaction, kind, statement)).await?
+                        }
+                        (kind, None) if self.as_one_script(kind).await? => continue,
+                        (kind, None) => self.outside(kind, statement).await?,
+                    }
+                }
+            };
+            self.results.push(result);
+        }
+        if let Some(transaction) = self.transaction.take_if(|_| self.pipeline.closes) {
+            // Dropping it would roll it back too, but cost its process.
+            let rollback = Statement { sql: "ROLLBACK".into(), ..Statement::default() };
+            let _ = Box::pin(self.inside(transaction, StatementKind::Rollback, &rollback)).await;
+            self.transaction = None;
+        }
+        Ok(())
+    }
+
+    fn is_due(&self, step: &Step, is_autocommit: bool) -> bool {
+        step.condition
+            .as_ref()
+            .is_none_or(|condition| condition.holds(&self.results, is_autocommit))
+    }
+
+    /// Runs a statement while no transaction is open.
+    async fn outside(
+        &mut self,
+        kind: StatementKind,
+        statement: &Statement,
+    ) -> Result<StepResult, StreamError> {
+        let (begin, sql) = match kind {
+            StatementKind::Begin(begin) => (begin, "BEGIN"),
+            StatementKind::Savepoint if is_short(&statement.sql) => {
+                (Begin::Deferred, &statement.sql[..])
+            }
+            StatementKind::Savepoint => {
+                return Err(ErrorCode::TooLarge.with("the savepoint's name is too long"));
+            }
+            StatementKind::Commit => {
+                return Ok(refused("cannot commit - no transaction is active"));
+            }
+            StatementKind::Rollback => {
+                return Ok(refused("cannot rollback - no transaction is active"));
+            }
+            StatementKind::Setting(name, value) => {
+                self.connection.set(name, value);
+                return Ok(self.nothing());
+            }
+            _ => {
+                let script = self.script(vec![statement.clone()], false)?;
+                let writes = !matches!(kind, StatementKind::Query | StatementKind::Unclear);
+                let ran = self.run_script(script, writes, self.context.may_write).await;
+                return self.result_of(ran.map_err(StreamError::from));
+            }
+        };
+        let is_immediate = self.pipeline.begins_immediate && self.context.may_write;
+        let begin = if begin == Begin::Deferred && is_immediate { Begin::Immediate } else { begin };
+        self.transaction = Some(Box::pin(Transaction::begin(self.context, begin, sql)).await?);
+        Ok(self.nothing())
+    }
+
+    /// Runs a statement of an open transaction.
+    async fn inside(
+        &mut self,
+        mut transaction: Box<Transaction>,
+        kind: StatementKind,
+        statement: &Statement,
+    ) -> Result<StepResult, StreamError> {
+        let has_session = transaction.has_session();
+        let result = match kind {
+            StatementKind::Begin(_) => refused("cannot start a transaction within a transaction"),
+            StatementKind::Commit | StatementKind::Rollback if !has_session => {
+                return Ok(self.nothing());
+            }
+            StatementKind::Savepoint if transaction.keeps_savepoint(&statement.sql) => {
+                self.nothing()
+            }
+            // SQLite ignores it within a transaction.
+            StatementKind::Setting(FOREIGN_KEYS, _) => self.nothing(),
+            // Drivers describe a write before they send it. That must not fix the content.
+            StatementKind::Setting(..) | StatementKind::Query
+                if !has_session && (statement.is_described || kind != StatementKind::Query) =>
+            {
+                self.outside(kind, statement).await?
+            }
+            _ => {
+                let script = self.script(vec![statement.clone()], true)?;
+                let (ran, after) = transaction.run(self.context, kind, script).await?;
+                match after {
+                    After::Open(transaction) => self.transaction = Some(transaction),
+                    After::Ended => {}
+                    After::Committed => self.has_committed = true,
+                }
+                if let (StatementKind::Setting(name, value), Ok(_)) = (kind, &ran) {
+                    self.connection.set(name, value);
+                }
+                return self.result_of(ran);
+            }
+        };
+        self.transaction = Some(transaction);
+        Ok(result)
+    }
+
+    /// Runs several steps as one script: those from this `BEGIN` to its `COMMIT`, or statements that would each commit
+    /// alone. Returns `false`, and leaves no trace, if they must run one by one.
+    async fn as_one_script(&mut self, kind: StatementKind) -> Result<bool, StreamError> {
+        let (first, is_transaction) = (self.results.len(), matches!(kind, StatementKind::Begin(_)));
+        if first < self.alone_until {
+            return Ok(false);
+        }
+        let planned = if is_transaction { self.plan_transaction() } else { self.plan_group() };
+        let end = self.results.len();
+        let Some(planned) = planned else {
+            self.results.truncate(first);
+            return Ok(false);
+        };
+        let writes = planned.iter().any(|(_, it)| StatementKind::of(it) == StatementKind::Write);
+        let statements = planned.iter().map(|(_, statement)| (*statement).clone()).collect();
+        let script = self.script(statements, is_transaction)?;
+        let may_write = self.context.may_write && kind != StatementKind::Begin(Begin::ReadOnly);
+        match self.run_script(script, writes, may_write).await {
+            Ok(mut output) => {
+                for (at, _) in planned {
+                    self.results[at] = self.take_result(&mut output)?;
+                }
+                Ok(true)
+            }
+            Err(SegmentError::Script(
+                ScriptError::Sql(_)
+                | ScriptError::Constraint(_)
+                | ScriptError::Writes
+                | ScriptError::TooLarge(_),
+            )) => {
+                self.results.truncate(first);
+                self.alone_until = end;
+                Ok(false)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Adds the results that the steps up to `COMMIT` have if all succeed, without rows. Returns the statements
+    /// between; `None` if there is no `COMMIT`, or if a script cannot do the same.
+    fn plan_transaction(&mut self) -> Option<Planned<'a>> {
+        let mut planned = Vec::new();
+        self.results.push(self.nothing());
+        loop {
+            let (at, statement) = self.next_statement(false)?;
+            self.results.push(self.nothing());
+            match StatementKind::of(statement) {
+                StatementKind::Commit => return Some(planned).filter(|all| !all.is_empty()),
+                StatementKind::Query | StatementKind::Unclear | StatementKind::Write => {
+                    planned.push((at, statement))
+                }
+                _ => return None,
+            }
+        }
+    }
+
+    /// The same for the next statements outside a transaction; `None` if fewer than two can share a commit.
+    fn plan_group(&mut self) -> Option<Planned<'a>> {
+        let mut planned = Vec::new();
+        while planned.len() < GROUP_MAX
+            && let Some(next) = self.next_statement(true).filter(|(_, it)| it.is_about_rows())
+        {
+            self.results.push(self.nothing());
+            planned.push(next);
+        }
+        Some(planned).filter(|all| 1 < all.len())
+    }
+
+    /// Skips the steps whose conditions do not hold. Returns the next one, if that is a statement.
+    fn next_statement(&mut self, is_autocommit: bool) -> Option<(usize, &'a Statement)> {
+        loop {
+            let step = self.pipeline.steps.get(self.results.len())?;
+            match &step.action {
+                _ if !self.is_due(step, is_autocommit) => self.results.push(StepResult::Skipped),
+                Action::Run(statement) => return Some((self.results.len(), statement)),
+                _ => return None,
+            }
+        }
+    }
+
+    fn script(
+        &self,
+        statements: Vec<Statement>,
+        is_transaction: bool,
+    ) -> Result<Script, StreamError> {
+        let left = self.ends.checked_duration_since(Instant::now()).ok_or_else(too_slow)?;
+        let result_bytes_max = RESULT_BYTES_MAX.checked_sub(self.result_bytes);
+        let result_bytes_max =
+            result_bytes_max.ok_or_else(|| ErrorCode::TooLarge.with(RESULT_TOO_LARGE))?;
+        let program = Program {
+            statements,
+            state: self.connection.clone(),
+            is_transaction,
+            result_bytes_max,
+        };
+        Ok(Script {
+            program: Some(Box::new(program)),
+            time_millis: left.as_millis() as u64,
+            ignores_foreign_keys: self.connection.ignores_foreign_keys(),
+            token: self.pipeline.token.clone(),
+            ..Script::default()
+        })
+    }
+
+    /// Runs a script as a transaction of its own, and returns its output.
+    async fn run_script(
+        &mut self,
+        script: Script,
+        writes: bool,
+        may_write: bool,
+    ) -> Result<Bytes, SegmentError> {
+        let Context { segments, client, id, .. } = self.context;
+        if !writes || !may_write {
+            let reading = || Script { is_read_only: true, ..script.clone() };
+            let read = match segments.read_here(client, id, reading()).await {
+                // Migrators read before they write, so a missing segment is an empty database.
+                Err(SegmentError::NotFound) => {
+                    segments.sql_pool()?.run_apart(&Image::default(), &reading()).await
+                }
+                Ok(answer) => answer.rows.whole().await,
+                Err(error) => Err(error),
+            };
+            match read {
+                Err(SegmentError::Script(ScriptError::Writes)) if may_write => {}
+                read => return read,
+            }
+        }
+        let answer = segments.commit(client, id, script).await?;
+        self.has_committed = true;
+        answer.rows.whole().await
+    }
+
+    /// The result of one statement. An error that is not SQLite's own ends the stream.
+    fn result_of(&mut self, ran: Result<Bytes, StreamError>) -> Result<StepResult, StreamError> {
+        match ran {
+            Ok(mut output) => self.take_result(&mut output),
+            Err(error) if error.is_of_sqlite() => {
+                self.result_bytes += error.message.len();
+                Ok(StepResult::Failed(error))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn take_result(&mut self, output: &mut Bytes) -> Result<StepResult, StreamError> {
+        let before = output.len();
+        let result = StatementResult::take(output)
+            .ok_or_else(|| StreamError::lost("its result is malformed"))?;
+        self.result_bytes += before - output.len();
+        self.connection.counters = result.end.counters;
+        Ok(StepResult::Done(result))
+    }
+
+    /// The result of a statement that SQLite need not see.
+    fn nothing(&self) -> StepResult {
+        let end = End { counters: self.connection.counters, ..End::default() };
+        StepResult::Done(StatementResult { lines: Bytes::new(), end })
+    }
+}
+
+/// The result of a statement that SQLite would refuse with these words.
+fn refused(message: &str) -> StepResult {
+    StepResult::Failed(ErrorCode::Sql.with(message))
+}

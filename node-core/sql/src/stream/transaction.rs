@@ -1,0 +1,251 @@
+//! An open transaction: its SQL process, the content that it reads, and its turn to write.
+//!
+//! ```text
+//! BEGIN ─► first statement: ask a majority for the content, open it ─► first write: wait for the turn ─► COMMIT
+//! ```
+//! `BEGIN IMMEDIATE`, and a first statement that writes, take the turn first. As in SQLite's WAL mode, a transaction
+//! that has read cannot write once another one has committed.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tako_node_core::replication::QuorumClient;
+use tako_sqlite::{Begin, Script, ScriptError, StatementKind};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    ErrorCode, StreamError,
+    error::{READ_ONLY, may_only_read},
+};
+use crate::{
+    SegmentError, SegmentId, Segments, TRIES,
+    commit::Turn,
+    head::Mark,
+    load,
+    pool::{Private, Ran},
+};
+
+/// Time limits with the turn: in all, without a request, and without a request while others wait.
+const WRITING: Duration = Duration::from_secs(60);
+const WRITING_IDLE: Duration = Duration::from_secs(30);
+const IN_THE_WAY: Duration = Duration::from_secs(5);
+/// Time limits without the turn. The parts that a transaction reads stay ten minutes after they were replaced.
+const READING: Duration = Duration::from_secs(300);
+const READING_IDLE: Duration = Duration::from_secs(60);
+/// Most savepoints that wait for the first statement.
+const OPENING_MAX: usize = 8;
+const OPENING_BYTES_MAX: usize = 256;
+
+const CHANGED: &str = "another transaction has written since this one began to read; run it again, and \
+                       begin with BEGIN IMMEDIATE to avoid this";
+
+/// The segment and the client for which a request works.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) segments: &'a Arc<Segments>,
+    pub(super) client: &'a Arc<QuorumClient>,
+    pub(super) id: &'a SegmentId,
+    pub(super) token: Option<&'a str>,
+    pub(super) may_write: bool,
+}
+
+/// See the module. Dropping it rolls it back.
+pub(super) struct Transaction {
+    is_read_only: bool,
+    /// The statements that began it. SQLite gets them with the first other one.
+    opening: Vec<String>,
+    /// Dropped before the turn.
+    session: Option<Private>,
+    turn: Option<Turn>,
+    ends: Instant,
+}
+
+/// The state after a statement.
+pub(super) enum After {
+    Open(Box<Transaction>),
+    /// The transaction has ended, and stored nothing.
+    Ended,
+    /// Its changes are durable.
+    Committed,
+}
+
+impl Transaction {
+    /// Begins a transaction with `BEGIN` or `SAVEPOINT`.
+    pub(super) async fn begin(
+        context: Context<'_>,
+        begin: Begin,
+        sql: &str,
+    ) -> Result<Box<Self>, StreamError> {
+        let mut transaction = Box::new(Self {
+            is_read_only: begin == Begin::ReadOnly,
+            opening: vec![sql.to_owned()],
+            session: None,
+            turn: None,
+            ends: Instant::now() + READING,
+        });
+        if begin == Begin::Immediate {
+            transaction.take_turn(context).await?;
+        }
+        Ok(transaction)
+    }
+
+    /// True once SQLite has begun it.
+    pub(super) fn has_session(&self) -> bool {
+        self.session.is_some()
+    }
+
+    /// Keeps a savepoint for the first statement, so that it does not fix the content. Returns `false` if it must
+    /// run now.
+    pub(super) fn keeps_savepoint(&mut self, sql: &str) -> bool {
+        let keeps = !self.has_session() && self.opening.len() < OPENING_MAX && is_short(sql);
+        if keeps {
+            self.opening.push(sql.to_owned());
+        }
+        keeps
+    }
+
+    /// Waits until it has been idle for too long, and returns the error for its client.
+    pub(super) fn expiry(&self) -> impl Future<Output = StreamError> + use<> {
+        let (wanted, ends) = (self.turn.as_ref().map(Turn::wanted), self.ends);
+        async move {
+            let (whole, idle) =
+                if wanted.is_some() { (WRITING, WRITING_IDLE) } else { (READING, READING_IDLE) };
+            let in_the_way = async {
+                sleep(IN_THE_WAY).await;
+                match wanted {
+                    Some(wanted) => wanted.cancelled_owned().await,
+                    None => std::future::pending().await,
+                }
+            };
+            let reason = tokio::select! {
+                biased;
+                () = sleep_until(ends) => format!("it was open for {} s", whole.as_secs()),
+                () = sleep(idle) => format!("it was idle for {} s", idle.as_secs()),
+                () = in_the_way => format!("it was idle for {} s while others waited to write", IN_THE_WAY.as_secs()),
+            };
+            ErrorCode::Timeout
+                .with(format!("the transaction was rolled back because {reason}; run it again"))
+        }
+    }
+
+    /// Runs the statement of a script's program, and stores the changes if it commits. The outer error ends the stream.
+    pub(super) async fn run(
+        mut self: Box<Self>,
+        context: Context<'_>,
+        kind: StatementKind,
+        script: Script,
+    ) -> Result<(Result<Bytes, StreamError>, After), StreamError> {
+        if self.turn.is_some() && !context.may_write {
+            return Err(may_only_read());
+        }
+        if kind == StatementKind::Write && !self.is_read_only {
+            self.take_turn(context).await?;
+        }
+        let has_read = self.has_session();
+        let mut ran = self.step(context, &script).await?;
+        if wants_to_write(&ran) && !self.is_read_only {
+            // No result has left, so a first statement may begin again on newer content.
+            self.session.take_if(|_| !has_read);
+            self.take_turn(context).await?;
+            ran = self.step(context, &script).await?;
+        }
+        let result = match ran.results.pop().flatten() {
+            Some(Err(SegmentError::Script(ScriptError::Writes))) if ran.is_open => {
+                Err(ErrorCode::ReadOnly.with(READ_ONLY))
+            }
+            Some(result) => result.map_err(StreamError::from),
+            None => return Err(StreamError::lost("its process gave no result")),
+        };
+        // SQLite also rolls back by itself, such as when memory is short. Only `OR ROLLBACK` is the client's own wish.
+        if let Err(error) = &result {
+            if !error.is_of_sqlite() {
+                return Err(error.clone());
+            } else if !ran.is_open && error.code != ErrorCode::Constraint {
+                return Err(StreamError::lost(&error.message));
+            }
+        }
+        let after = if ran.is_open { After::Open(self) } else { self.end(ran).await? };
+        Ok((result, after))
+    }
+
+    /// Has the writer store the pages that SQLite has committed.
+    async fn end(self, ran: Ran) -> Result<After, StreamError> {
+        match (self.session, self.turn) {
+            (Some(session), _turn) if ran.changes.is_empty() => {
+                session.keep(None);
+                Ok(After::Ended)
+            }
+            (Some(session), Some(turn)) => {
+                turn.commit(session, ran).await.map(|()| After::Committed)
+            }
+            _ => Err(StreamError::lost("it has written without its turn")),
+        }
+    }
+
+    /// Waits until no other transaction of this node writes the segment.
+    async fn take_turn(&mut self, context: Context<'_>) -> Result<(), StreamError> {
+        if self.turn.is_some() {
+            return Ok(());
+        }
+        if !context.may_write {
+            return Err(may_only_read());
+        }
+        let turn = context.segments.take_turn(context.client, context.id).await?;
+        if self.session.as_ref().is_some_and(|session| session.mark() != turn.mark) {
+            return Err(StreamError::busy(CHANGED));
+        }
+        (self.turn, self.ends) = (Some(turn), self.ends.min(Instant::now() + WRITING));
+        Ok(())
+    }
+
+    async fn step(&mut self, context: Context<'_>, script: &Script) -> Result<Ran, StreamError> {
+        let (session, opening) = match self.session.take() {
+            Some(session) => (session, None),
+            None => (self.open(context).await?, Some(self.opening.clone())),
+        };
+        let left = self.ends.saturating_duration_since(Instant::now()).as_millis() as u64;
+        let script = Script {
+            is_read_only: self.turn.is_none(),
+            time_millis: script.time_millis.min(left),
+            ..script.clone()
+        };
+        Ok(self.session.insert(session).step(script, opening).await?)
+    }
+
+    /// Opens the content that a majority holds now.
+    async fn open(&mut self, context: Context<'_>) -> Result<Private, StreamError> {
+        let Context { segments, client, id, token, .. } = context;
+        let pool = segments.sql_pool()?;
+        if let Some(Turn { mark, head, .. }) = &self.turn {
+            let replaced = || {
+                StreamError::busy(
+                    "another node has written the database; run the transaction again",
+                )
+            };
+            return pool
+                .open_private(client, (id, token), true, *mark, head)
+                .await?
+                .ok_or_else(replaced);
+        }
+        for _ in 0..TRIES {
+            let (version, head) = load(client, id).await?;
+            let mark = Mark::of(version, &head);
+            if let Some(session) =
+                pool.open_private(client, (id, token), false, mark, &head).await?
+            {
+                return Ok(session);
+            }
+        }
+        Err(SegmentError::from(ScriptError::Damaged("some of its pages are missing".into())).into())
+    }
+}
+
+/// True if a statement may wait in memory for the transaction's first other one.
+pub(super) fn is_short(sql: &str) -> bool {
+    sql.len() <= OPENING_BYTES_MAX
+}
+
+/// True if the statement did not run because it writes.
+fn wants_to_write(ran: &Ran) -> bool {
+    ran.is_open && matches!(ran.results[..], [Some(Err(SegmentError::Script(ScriptError::Writes)))])
+}
