@@ -2,7 +2,7 @@
 //!
 //! | such a page could | the guard |
 //! |---|---|
-//! | send a write | refuses it by its `Origin`, unless the port requires a token |
+//! | send a write, or open a WebSocket | refuses it by its `Origin`, unless the port requires a token |
 //! | point its own name at this machine (DNS rebinding), and then also read | refuses the name in `Host` |
 //! | be stored as a value, and run with the port's origin | puts every answer in a sandbox |
 //!
@@ -123,7 +123,9 @@ impl Guard {
                 Problem::new(StatusCode::MISDIRECTED_REQUEST, "another cluster").detail(text)
             );
         }
-        if self.needs_token || request.method().is_safe() {
+        // A WebSocket begins with a GET, but can write.
+        let only_reads = request.method().is_safe() && !headers.contains_key(header::UPGRADE);
+        if self.needs_token || only_reads {
             return Ok(());
         }
         let Some(origin) = origin() else { return Ok(()) };

@@ -4,13 +4,21 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::Router;
+use axum::{
+    Router,
+    http::{Request, header},
+};
 use futures::future::BoxFuture;
-use hyper::server::conn::http1;
+use hyper::{
+    body::Incoming,
+    server::conn::http1,
+    service::{Service as _, service_fn},
+};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use parking_lot::Mutex;
 use tako_flatbuf::{BoxStream, Listener};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -25,6 +33,20 @@ use crate::{
 
 /// Time that open requests get when the process stops.
 const FINISH: Duration = Duration::from_secs(15);
+
+/// Lets a route go on with a connection after its upgrade. That work stays in the connection's task, so it keeps its
+/// slot, and [`PipelineStream`] sends its bytes.
+#[derive(Clone)]
+pub(crate) struct Takeover {
+    pub(crate) shutdown: CancellationToken,
+    work: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
+}
+
+impl Takeover {
+    pub(crate) fn set(&self, work: BoxFuture<'static, ()>) {
+        *self.work.lock() = Some(work);
+    }
+}
 
 /// Serves HTTP until the shutdown. Then completes open requests and returns.
 pub async fn serve(
@@ -48,7 +70,17 @@ pub(crate) fn serve_routes<'a>(
         let (guard, routes, scheme) = (Arc::new(port.0), port.1, gateway.scheme());
         accept(listener, connections_max, shutdown, |stream| {
             let routes = Guarded(guard.clone(), TowerToHyperService::new(routes.clone()));
-            let service = http::Traced { routes, scheme };
+            let routes = http::Traced { routes, scheme };
+            // A token of its own, because each wait locks the token.
+            let shutdown = shutdown.child_token();
+            let takeover = Takeover { shutdown: shutdown.clone(), work: Arc::default() };
+            let work = takeover.work.clone();
+            let service = service_fn(move |mut request: Request<Incoming>| {
+                if request.headers().contains_key(header::UPGRADE) {
+                    request.extensions_mut().insert(takeover.clone());
+                }
+                routes.call(request)
+            });
             let mut builder = http1::Builder::new();
             builder
                 .timer(TokioTimer::new())
@@ -58,11 +90,9 @@ pub(crate) fn serve_routes<'a>(
                 // A client that closes its side is gone, so its request is cancelled.
                 .half_close(false);
             let stream = PipelineStream::new(ClientStream::new(stream, body_stall));
-            // A token of its own, because each wait locks the token.
-            let shutdown = shutdown.child_token();
             let io = TokioIo::new(stream.clone());
             let serve = async move {
-                let connection = builder.serve_connection(io, service);
+                let connection = builder.serve_connection(io, service).with_upgrades();
                 tokio::pin!(connection);
                 tokio::select! {
                     // An error of the connection needs no handling: the client has seen it.
@@ -70,7 +100,12 @@ pub(crate) fn serve_routes<'a>(
                     () = shutdown.cancelled() => {
                         connection.as_mut().graceful_shutdown();
                         let _ = tokio::time::timeout(FINISH, connection).await;
+                        return;
                     }
+                }
+                let work = work.lock().take();
+                if let Some(work) = work {
+                    work.await;
                 }
             };
             async move { stream.drive(Box::pin(serve)).await }

@@ -16,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-fn line(name: &str, rest: &str) -> String {
+pub(crate) fn line(name: &str, rest: &str) -> String {
     let hex: String = digest_of(name.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{name}: {{sha256: {hex}, {rest}}}\n")
 }
@@ -37,7 +37,7 @@ async fn guarded() -> (TempDir, Arc<Access>, Place) {
     (folder, access, Place::with(options).await)
 }
 
-fn bearer(token: &str) -> String {
+pub(crate) fn bearer(token: &str) -> String {
     format!("Authorization: Bearer {token}\r\n")
 }
 

@@ -7,6 +7,7 @@ mod common;
 mod access;
 mod batch;
 mod connections;
+mod db;
 mod failed_writes;
 mod guard;
 mod health;

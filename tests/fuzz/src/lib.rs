@@ -40,6 +40,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "traceparent", holds: tako_telemetry::fuzz::traceparent },
     Target { name: "history", holds: tako_checkers::fuzz::history },
     Target { name: "sql_request", holds: segments::sql_request },
+    Target { name: "hrana_request", holds: segments::hrana_request },
     Target { name: "sqlite_file", holds: segments::sqlite_file },
     Target { name: "trough_request", holds: segments::trough_request },
     Target { name: "shell_input", holds: tako_shell::fuzz::shell_input },

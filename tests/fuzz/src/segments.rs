@@ -138,6 +138,33 @@ pub(crate) fn sql_request(bytes: &[u8]) {
     });
 }
 
+/// The body of a pipeline for `/db/s/`, or of a batch if it has no `requests`.
+///
+/// The answer is JSON, or a refusal with a cause. The segment stays intact.
+pub(crate) fn hrana_request(bytes: &[u8]) {
+    // Such a statement may never end, and Hrana has no way to shorten the time limit.
+    if bytes.windows(4).any(|word| word.eq_ignore_ascii_case(b"with")) {
+        return;
+    }
+    let mut document: Value = serde_json::from_slice(bytes).unwrap_or_default();
+    // An open transaction would keep the next input waiting.
+    let (path, body) = match document.get_mut("requests").and_then(Value::as_array_mut) {
+        Some(requests) => {
+            requests.push(serde_json::json!({"type": "close"}));
+            ("/db/s/v3/pipeline", document.to_string().into_bytes())
+        }
+        None => ("/db/s/v1/batch", bytes.to_vec()),
+    };
+    FIXTURE.with(|fixture| {
+        let answer = fixture.node.ask(Port::Http, "POST", path, &body);
+        check_rows(&answer);
+        let code = if answer.status == 200 { Value::Null } else { answer.json()["code"].take() };
+        let may_have_changed = answer.status == 200 || code == "OUTCOME_UNKNOWN";
+        assert!(may_have_changed || (answer.status < 500 && code.is_string()), "{answer:?}");
+        fixture.check_and_reset(may_have_changed, &answer);
+    });
+}
+
 /// An upload of the bytes, filled up to a whole page.
 ///
 /// A file that is refused changes nothing. One that is taken comes back as it was, and no table of it is damaged.

@@ -73,5 +73,5 @@ macro_rules! replayed {
 replayed! {
     frame stream record configuration quantity published snapshot_row journal_file journal_folder
     identity http_request memcached siblings store_context batch_line traceparent
-    history sql_request sqlite_file trough_request shell_input
+    history sql_request hrana_request sqlite_file trough_request shell_input
 }

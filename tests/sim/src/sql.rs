@@ -1,7 +1,9 @@
-//! Clients of `/sql/`. They move money between the accounts of segments that they share.
+//! Clients of `/sql/` and `/db/` (`sql/stream.rs`). They move money between the accounts of segments that they share.
 //!
 //! Each move is one transaction: two accounts change, and the table `moves` gets its number. So every read has
 //! the same sum, and a checker can judge the order of the moves. Reads ask one segment, or all at once.
+
+mod stream;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -64,7 +66,12 @@ impl SqlClient {
                 self.make_accounts(segment).await;
             } else if self.chance.yes(0.3) {
                 let one = self.chance.yes(0.9).then_some(segment);
-                self.read(one).await;
+                match one.filter(|_| self.chance.yes(0.3)) {
+                    Some(segment) => _ = self.read_in_transaction(segment).await,
+                    None => _ = self.read(one).await,
+                }
+            } else if self.chance.yes(0.4) {
+                self.move_in_transaction(segment).await;
             } else {
                 self.move_money(segment).await;
             }
@@ -208,15 +215,25 @@ impl SqlClient {
         script: &str,
         key: Option<&str>,
     ) -> Result<Answer, NoAnswer> {
-        let process = self.chance.pick(&self.world.processes()).clone();
         let path =
             one.map_or("/sql/?format=csv&prefix=bank".into(), |id| format!("/sql/{id}?format=csv"));
+        self.post(&path, script, key).await
+    }
+
+    /// Sends a request to a random process.
+    async fn post(
+        &mut self,
+        path: &str,
+        body: &str,
+        key: Option<&str>,
+    ) -> Result<Answer, NoAnswer> {
+        let process = self.chance.pick(&self.world.processes()).clone();
         let mut request = Request::builder().method(Method::POST).uri(path);
         request = request.header(header::HOST, process.as_str());
         if let Some(key) = key {
             request = request.header("idempotency-key", key);
         }
-        let body = Full::new(Bytes::copy_from_slice(script.as_bytes()));
+        let body = Full::new(Bytes::copy_from_slice(body.as_bytes()));
         let request = request.body(body).map_err(|_| NoAnswer::NotSent)?;
         self.http.ask(&process, request, PATIENCE).await
     }

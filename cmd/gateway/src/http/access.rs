@@ -18,6 +18,7 @@ use axum::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 
 use super::{
+    db::DB,
     key::{Plus, decode},
     problem::Problem,
 };
@@ -76,7 +77,7 @@ fn forbidden(refusal: &Refusal) -> Problem {
 }
 
 /// Reason why a request is refused.
-enum Denial {
+pub(super) enum Denial {
     /// The request has no usable token; the text says how to send one.
     Unsaid(&'static str),
     Refused(Refusal),
@@ -88,12 +89,18 @@ impl From<Refusal> for Denial {
     }
 }
 
+impl From<Denial> for Problem {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::Unsaid(text) => unauthenticated(text),
+            Denial::Refused(refusal) => refused(&refusal),
+        }
+    }
+}
+
 impl IntoResponse for Denial {
     fn into_response(self) -> Response {
-        match self {
-            Self::Unsaid(text) => unauthenticated(text),
-            Self::Refused(refusal) => refused(&refusal),
-        }
+        Problem::from(self).into_response()
     }
 }
 
@@ -108,6 +115,10 @@ fn check(
     // Load balancers probe these paths, and the status page's files are the same everywhere: no
     // stored data.
     if matches!(path, "/" | "/healthz" | "/readyz") || path.starts_with("/page/") {
+        return Ok(None);
+    }
+    // This route checks tokens itself.
+    if path.starts_with(DB) {
         return Ok(None);
     }
     let grant = counted_grant(gateway, access, request.headers())?;
@@ -163,7 +174,7 @@ fn counted_grant(
     Ok(grant)
 }
 
-fn grant_of(access: &Arc<Access>, headers: &HeaderMap) -> Result<Grant, Denial> {
+pub(super) fn grant_of(access: &Arc<Access>, headers: &HeaderMap) -> Result<Grant, Denial> {
     let Some(said) = headers.get(header::AUTHORIZATION) else {
         let text = "say a token, as in Authorization: Bearer TOKEN";
         return Err(Denial::Unsaid(text));
@@ -183,26 +194,21 @@ fn grant_of(access: &Arc<Access>, headers: &HeaderMap) -> Result<Grant, Denial> 
     grant.ok_or(Denial::Refused(Refusal::Unknown))
 }
 
-fn unauthenticated(text: &str) -> Response {
-    let mut answer =
-        Problem::new(StatusCode::UNAUTHORIZED, "no valid token").detail(text).into_response();
+fn unauthenticated(text: &str) -> Problem {
     // Not `Basic`, because browsers would then open their own login window again and again.
-    answer.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    answer
+    Problem::new(StatusCode::UNAUTHORIZED, "no valid token")
+        .detail(text)
+        .header(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
 }
 
 /// The HTTP answer to a refusal.
-pub(super) fn refused(refusal: &Refusal) -> Response {
+pub(super) fn refused(refusal: &Refusal) -> Problem {
     let text = refusal.to_string();
     match refusal {
         Refusal::Unknown => unauthenticated(&text),
-        Refusal::Scope(_) | Refusal::Key => forbidden(refusal).into_response(),
-        Refusal::Rate(wait) => {
-            let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "too many requests");
-            let mut answer = problem.detail(text).into_response();
-            let seconds = HeaderValue::from(wait.as_secs() + 1);
-            answer.headers_mut().insert(header::RETRY_AFTER, seconds);
-            answer
-        }
+        Refusal::Scope(_) | Refusal::Key => forbidden(refusal),
+        Refusal::Rate(wait) => Problem::new(StatusCode::TOO_MANY_REQUESTS, "too many requests")
+            .detail(text)
+            .header(header::RETRY_AFTER, HeaderValue::from(wait.as_secs() + 1)),
     }
 }

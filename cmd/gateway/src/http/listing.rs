@@ -71,7 +71,7 @@ pub(super) async fn list(
     if let Some(grant) = head.extensions.get::<Grant>()
         && let Err(refusal) = grant.may_list(&list.prefix)
     {
-        return Ok(refused(&refusal));
+        return Ok(refused(&refusal).into_response());
     }
     let content_type = match format {
         Format::Json => HeaderValue::from_static("application/json"),

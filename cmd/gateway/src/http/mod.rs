@@ -4,6 +4,7 @@ mod access;
 mod batch;
 mod body;
 mod cluster;
+mod db;
 mod events;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
@@ -76,6 +77,8 @@ fn with_data_routes(others: Router, gateway: Arc<Gateway>) -> Router {
         // Only for the routes above: those below wait for replicas by themselves.
         .route_layer(from_fn_with_state(gateway.clone(), hold))
         .route("/values/{*key}", any(values::on_values))
+        .route("/db/", any(db::on_db))
+        .route("/db/{*path}", any(db::on_db))
         .route("/batch", any(batch::on_batch))
         .route("/store/", any(store::on_store))
         .route("/store/{*key}", any(store::on_store))
@@ -98,7 +101,7 @@ async fn on_nothing(method: Method, uri: Uri) -> Response {
     Problem::new(StatusCode::NOT_FOUND, "not found")
         .detail(format!(
             "{method} {path} is unknown; the paths are /, /values/<key>, /values/?prefix=, /stat/<key>, \
-             /store/<key>, /sql/<id>, /segments/<id>, /schemas/<id>, /batch, /cluster, /events, /log-level, /metrics, /healthz and /readyz"
+             /store/<key>, /sql/<id>, /db/<id>/, /segments/<id>, /schemas/<id>, /batch, /cluster, /events, /log-level, /metrics, /healthz and /readyz"
         ))
         .into_response()
 }

@@ -1,7 +1,7 @@
 //! Conversion of errors to HTTP answers, in this one place: `application/problem+json` (RFC 9457).
 
 use axum::{
-    http::{HeaderValue, StatusCode, header},
+    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use tako_node_core::replication::RequestError;
@@ -14,12 +14,13 @@ pub(crate) struct Problem {
     title: &'static str,
     detail: String,
     limit: Option<u64>,
-    allow: Option<&'static str>,
+    /// A header that tells the client what to do.
+    advice: Option<Box<(HeaderName, HeaderValue)>>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, title: &'static str) -> Self {
-        Self { status, title, detail: String::new(), limit: None, allow: None }
+        Self { status, title, detail: String::new(), limit: None, advice: None }
     }
 
     pub(crate) fn detail(mut self, detail: impl Into<String>) -> Self {
@@ -35,10 +36,29 @@ impl Problem {
 
     /// Answers 405 and names the allowed methods.
     pub(crate) fn method(allow: &'static str) -> Self {
-        let mut problem = Self::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed")
-            .detail(format!("this path takes {allow}"));
-        problem.allow = Some(allow);
-        problem
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed")
+            .detail(format!("this path takes {allow}"))
+            .header(header::ALLOW, HeaderValue::from_static(allow))
+    }
+
+    pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.advice = Some(Box::new((name, value)));
+        self
+    }
+
+    /// The status, the headers and the detail, for an answer with any form of body.
+    pub(crate) fn into_parts(self) -> (StatusCode, HeaderMap, String) {
+        let mut headers: HeaderMap = self.advice.into_iter().map(|advice| *advice).collect();
+        // A cache must not keep an error, because the next request may succeed.
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        if self.status == StatusCode::SERVICE_UNAVAILABLE {
+            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if matches!(self.status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::REQUEST_TIMEOUT) {
+            // The client may still send the rest of the body, which is not read.
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        (self.status, headers, self.detail)
     }
 
     pub(crate) fn invalid(detail: impl Into<String>) -> Self {
@@ -72,21 +92,8 @@ impl IntoResponse for Problem {
         if let Some(limit) = self.limit {
             body["limit_bytes"] = limit.into();
         }
-        let mut response = (self.status, format!("{body}\n")).into_response();
-        let headers = response.headers_mut();
+        let (status, mut headers, _) = self.into_parts();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
-        // A cache must not keep an error, because the next request may succeed.
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        if self.status == StatusCode::SERVICE_UNAVAILABLE {
-            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
-        }
-        if matches!(self.status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::REQUEST_TIMEOUT) {
-            // The client may still send the rest of the body, which is not read.
-            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
-        if let Some(allow) = self.allow {
-            headers.insert(header::ALLOW, HeaderValue::from_static(allow));
-        }
-        response
+        (status, headers, format!("{body}\n")).into_response()
     }
 }

@@ -73,10 +73,12 @@ fn route_of(path: &str) -> Option<(&'static str, &'static str)> {
     if path == "/batch" {
         return Some(("/batch", ""));
     }
-    ["/values/", "/store/", "/stat/", "/sql/", "/segments/"].into_iter().find_map(|folder| {
-        let key = path.strip_prefix(folder)?;
-        Some((folder, if key.is_empty() { "" } else { "{key}" }))
-    })
+    ["/values/", "/store/", "/stat/", "/sql/", "/db/", "/segments/"].into_iter().find_map(
+        |folder| {
+            let key = path.strip_prefix(folder)?;
+            Some((folder, if key.is_empty() { "" } else { "{key}" }))
+        },
+    )
 }
 
 fn method_of(method: &Method) -> &'static str {

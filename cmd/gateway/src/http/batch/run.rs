@@ -261,7 +261,7 @@ impl Batch {
                     Box::pin(std::future::ready(ItemAnswer::of((text, None))))
                 }
                 Ok(asked) if let Err(refusal) = self.admit(&asked) => {
-                    Box::pin(told(line.0, refused(&refusal)).map(ItemAnswer::of))
+                    Box::pin(told(line.0, refused(&refusal).into_response()).map(ItemAnswer::of))
                 }
                 Ok(asked) => {
                     let used = self.keys.entry(asked.key.clone()).or_default();

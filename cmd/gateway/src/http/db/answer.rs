@@ -1,0 +1,175 @@
+//! Writes the results of steps as Hrana's JSON. Columns and rows already have that form, so they are only copied.
+
+use serde::Serialize;
+use serde_json::json;
+use tako_segments::{StatementResult, StepResult, StreamError};
+
+use super::{Endpoint, plan::Shape};
+
+/// JSON while it is written.
+#[derive(Default)]
+pub(super) struct Json(pub(super) Vec<u8>);
+
+/// The content type and the body of an HTTP answer. The error is that of `v1/execute`, which has no other place for it.
+pub(super) fn of_http(
+    endpoint: Endpoint,
+    baton: Option<&str>,
+    shapes: &[Shape],
+    mut results: &[StepResult],
+) -> Result<(&'static str, Vec<u8>), StreamError> {
+    let mut out = Json::default();
+    if let (Endpoint::Execute | Endpoint::Batch, [shape]) = (endpoint, shapes) {
+        out.response(*shape, results).map_err(Clone::clone)?;
+        return Ok(("application/json", out.0));
+    }
+    out.text(r#"{"baton":"#).value(&baton).text(r#","base_url":null"#);
+    if endpoint == Endpoint::Cursor {
+        out.text("}\n").cursor_entries(results);
+        return Ok(("application/x-ndjson", out.0));
+    }
+    out.text(r#","results":"#).array(shapes, |out, shape| {
+        let own = results.split_off(..shape.steps()).unwrap_or_default();
+        let start = out.0.len();
+        if let Err(error) = out.text(r#"{"type":"ok","response":"#).response(*shape, own) {
+            out.0.truncate(start);
+            out.text(r#"{"type":"error","error":"#).error(error.code.name(), &error.message);
+        }
+        out.text("}");
+    });
+    out.text("}");
+    Ok(("application/json", out.0))
+}
+
+impl Shape {
+    fn steps(self) -> usize {
+        match self {
+            Self::Execute | Self::Describe | Self::Autocommit => 1,
+            Self::Batch(steps) | Self::Sequence(steps) => steps,
+            Self::Plain(_) => 0,
+        }
+    }
+}
+
+impl Json {
+    pub(super) fn text(&mut self, text: &str) -> &mut Self {
+        self.bytes(text.as_bytes())
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.0.extend_from_slice(bytes);
+        self
+    }
+
+    pub(super) fn value(&mut self, value: &impl Serialize) -> &mut Self {
+        // Writing to memory does not fail.
+        let _ = serde_json::to_writer(&mut self.0, value);
+        self
+    }
+
+    pub(super) fn array<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut put: impl FnMut(&mut Self, T),
+    ) -> &mut Self {
+        self.text("[");
+        for (at, item) in items.into_iter().enumerate() {
+            put(self.text(if at == 0 { "" } else { "," }), item);
+        }
+        self.text("]")
+    }
+
+    pub(super) fn error(&mut self, code: &str, message: &str) -> &mut Self {
+        self.value(&json!({ "message": message, "code": code }))
+    }
+
+    /// Writes the response to one request. Writes nothing if the request has failed.
+    pub(super) fn response<'r>(
+        &mut self,
+        shape: Shape,
+        results: &'r [StepResult],
+    ) -> Result<(), &'r StreamError> {
+        if let (false, Some(error)) =
+            (matches!(shape, Shape::Batch(_)), results.iter().find_map(error_of))
+        {
+            return Err(error);
+        }
+        match (shape, results) {
+            (Shape::Execute, [StepResult::Done(result)]) => {
+                self.text(r#"{"type":"execute","result":"#).statement_result(result)
+            }
+            (Shape::Describe, [StepResult::Done(result)]) => {
+                self.text(r#"{"type":"describe","result":"#).description(result)
+            }
+            (Shape::Batch(_), _) => self.text(r#"{"type":"batch","result":"#).batch_result(results),
+            (Shape::Autocommit, [StepResult::Autocommit(is)]) => {
+                self.text(r#"{"type":"get_autocommit","is_autocommit":"#).value(is)
+            }
+            (Shape::Plain(kind), _) => self.text(r#"{"type":"#).value(&kind),
+            _ => self.text(r#"{"type":"sequence""#),
+        };
+        self.text("}");
+        Ok(())
+    }
+
+    /// Writes the results of a batch as the entries of a cursor, one on each line.
+    pub(super) fn cursor_entries(&mut self, results: &[StepResult]) {
+        for (step, result) in results.iter().enumerate() {
+            if let Some(error) = error_of(result) {
+                self.text(r#"{"type":"step_error","step":"#).value(&step).text(r#","error":"#);
+                self.error(error.code.name(), &error.message).text("}\n");
+            } else if let StepResult::Done(result) = result {
+                self.text(r#"{"type":"step_begin","step":"#).value(&step);
+                self.text(r#","cols":"#).bytes(result.columns()).text("}\n");
+                for row in result.rows() {
+                    self.text(r#"{"type":"row","row":"#).bytes(row).text("}\n");
+                }
+                self.text(r#"{"type":"step_end","#).counters(result).text("}\n");
+            }
+        }
+    }
+
+    fn statement_result(&mut self, result: &StatementResult) -> &mut Self {
+        self.text(r#"{"cols":"#).bytes(result.columns()).text(r#","rows":"#);
+        self.array(result.rows(), |out, row| _ = out.bytes(row));
+        self.text(",").counters(result).text("}")
+    }
+
+    fn counters(&mut self, result: &StatementResult) -> &mut Self {
+        let counters = result.end.changes_rows.then_some(result.end.counters);
+        self.text(r#""affected_row_count":"#).value(&counters.map_or(0, |it| it.changes));
+        self.text(r#","last_insert_rowid":"#)
+            .value(&counters.map(|it| it.last_insert_rowid.to_string()))
+    }
+
+    fn batch_result(&mut self, results: &[StepResult]) -> &mut Self {
+        self.text(r#"{"step_results":"#).array(results, |out, result| {
+            match result {
+                StepResult::Done(result) => out.statement_result(result),
+                _ => out.text("null"),
+            };
+        });
+        self.text(r#","step_errors":"#).array(results, |out, result| {
+            match error_of(result) {
+                Some(error) => out.error(error.code.name(), &error.message),
+                None => out.text("null"),
+            };
+        });
+        self.text("}")
+    }
+
+    fn description(&mut self, result: &StatementResult) -> &mut Self {
+        let description = result.end.description.clone().unwrap_or_default();
+        self.text(r#"{"params":"#);
+        self.array(&description.parameters, |out, name| _ = out.value(&json!({ "name": name })));
+        self.text(r#","cols":"#).bytes(result.columns());
+        self.text(r#","is_explain":"#).value(&description.is_explain);
+        self.text(r#","is_readonly":"#).value(&description.is_read_only).text("}")
+    }
+}
+
+fn error_of(result: &StepResult) -> Option<&StreamError> {
+    match result {
+        StepResult::Failed(error) => Some(error),
+        _ => None,
+    }
+}

@@ -1,0 +1,53 @@
+//! The baton as HTTP clients keep it: JSON and its checksum, in base64.
+//!
+//! It needs no signature. It holds only what its client may set anyway, and random numbers that the node compares.
+//! The checksum keeps a damaged baton from passing as a stream without a transaction.
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use serde::{Deserialize, Serialize};
+use tako_segments::{Baton, ErrorCode, StreamError};
+
+use super::plan::StoredSql;
+
+/// More than the state of any real stream has in JSON, without its stored SQL.
+const STATE_BYTES_MAX: usize = 2 << 10;
+
+/// The state of a stream between two HTTP requests.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct HttpBaton {
+    pub(super) stream: Baton,
+    #[serde(default, skip_serializing_if = "StoredSql::is_empty")]
+    pub(super) stored: StoredSql,
+}
+
+impl HttpBaton {
+    /// Reads a baton. Without one, a new stream begins.
+    pub(super) fn decode(text: Option<&str>) -> Result<Self, StreamError> {
+        // Go's client sends an empty text for none.
+        let Some(text) = text.filter(|text| !text.is_empty()) else {
+            return Ok(Self { stream: Baton::fresh(), stored: StoredSql::default() });
+        };
+        let is_short = text.len() <= STATE_BYTES_MAX;
+        let read = || {
+            let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+            let (json, sum) = bytes.split_last_chunk()?;
+            serde_json::from_slice(json)
+                .ok()
+                .filter(|_| crc32c::crc32c(json) == u32::from_be_bytes(*sum))
+        };
+        let text =
+            "the baton is damaged, or not Tako's; send the baton of the last answer, or null";
+        // Each statement copies the stream's state, so a forged one must not be long.
+        let is_short = |baton: &Self| {
+            is_short
+                || serde_json::to_vec(&baton.stream).is_ok_and(|it| it.len() <= STATE_BYTES_MAX)
+        };
+        read().filter(is_short).ok_or_else(|| ErrorCode::Invalid.with(text))
+    }
+
+    pub(super) fn encode(&self) -> String {
+        let mut bytes = serde_json::to_vec(self).unwrap_or_default();
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        BASE64_URL_SAFE_NO_PAD.encode(bytes)
+    }
+}

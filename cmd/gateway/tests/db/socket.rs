@@ -1,0 +1,153 @@
+//! Hrana over a WebSocket.
+
+use futures::{SinkExt as _, StreamExt as _};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+use tokio_tungstenite::{
+    WebSocketStream,
+    tungstenite::{Message, protocol::Role},
+};
+
+use super::{Stream, execute, first_value, guarded, stored, with_table};
+use crate::common::{PATIENCE, Place};
+
+/// The key is the example of RFC 6455.
+const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+    Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Protocol: hrana3-protobuf, hrana3\r\n";
+
+struct Socket(WebSocketStream<TcpStream>);
+
+impl Socket {
+    async fn to(place: &Place) -> Self {
+        let mut tcp = TcpStream::connect(place.address).await.expect("connected");
+        let request = format!("GET /db/shop/ HTTP/1.1\r\nHost: t\r\n{UPGRADE}\r\n");
+        tcp.write_all(request.as_bytes()).await.expect("sent");
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(tcp.read_u8().await.expect("a head").into());
+        }
+        assert!(
+            head.contains(": s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n") && head.contains(": hrana3\r\n"),
+            "{head}"
+        );
+        Self(WebSocketStream::from_raw_socket(tcp, Role::Client, None).await)
+    }
+
+    /// A socket with the open streams 1 and 2.
+    async fn greeted(place: &Place, token: &str) -> Self {
+        let mut socket = Self::to(place).await;
+        assert_eq!(socket.ask(json!({"type": "hello", "jwt": token})).await["type"], "hello_ok");
+        for stream in [1, 2] {
+            socket.request(stream, json!({"type": "open_stream"})).await;
+        }
+        socket
+    }
+
+    /// The next message; the reason as a text if the socket is closed.
+    async fn next(&mut self) -> Value {
+        match timeout(PATIENCE, self.0.next()).await.expect("in time") {
+            Some(Ok(Message::Text(text))) => text.parse().expect("JSON"),
+            Some(Ok(Message::Close(Some(frame)))) => frame.reason.as_str().into(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn ask(&mut self, message: Value) -> Value {
+        self.0.send(Message::text(message.to_string())).await.expect("sent");
+        self.next().await
+    }
+
+    async fn send(&mut self, stream: i32, mut request: Value) {
+        request["stream_id"] = stream.into();
+        let message = json!({"type": "request", "request_id": stream, "request": request});
+        self.0.send(Message::text(message.to_string())).await.expect("sent");
+    }
+
+    async fn request(&mut self, stream: i32, request: Value) -> Value {
+        self.send(stream, request).await;
+        self.next().await
+    }
+
+    async fn run(&mut self, stream: i32, sql: &str) -> String {
+        first_value(&self.request(stream, execute(sql)).await)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_waits_delays_no_other_and_closing_rolls_back() {
+    let place = with_table(Place::one().await).await;
+    let mut socket = Socket::greeted(&place, "").await;
+    socket.run(1, "BEGIN IMMEDIATE").await;
+    socket.send(2, execute("INSERT INTO t VALUES (2)")).await;
+    assert_eq!(socket.run(1, "INSERT INTO t VALUES (1) RETURNING x").await, "1");
+    socket.run(1, "COMMIT").await;
+    assert_eq!(socket.next().await["type"], "response_ok");
+    socket.run(1, "BEGIN").await;
+    socket.run(1, "DELETE FROM t").await;
+    drop(socket);
+    assert_eq!(Stream::to(&place).run("INSERT INTO t VALUES (3)").await, "ok");
+    assert_eq!(stored(&place).await, "123");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cursor_is_fetched_in_pieces() {
+    let place = Place::one().await;
+    let mut socket = Socket::greeted(&place, "").await;
+    socket.request(1, json!({"type": "store_sql", "sql_id": 5, "sql": "VALUES (1), (2)"})).await;
+    let batch = json!({"steps": [{"stmt": {"sql_id": 5}}]});
+    socket.request(2, json!({"type": "open_cursor", "cursor_id": 9, "batch": batch})).await;
+    for (count, is_done) in [(3, false), (1, true), (0, true)] {
+        let fetched = socket
+            .request(2, json!({"type": "fetch_cursor", "cursor_id": 9, "max_count": 3}))
+            .await;
+        assert_eq!(fetched["response"]["entries"].as_array().map(Vec::len), Some(count));
+        assert_eq!(fetched["response"]["done"], is_done);
+    }
+    assert_eq!(socket.run(3, "SELECT 1").await, "INVALID_REQUEST");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_refused_request_all_later_ones_of_its_stream_fail() {
+    let place = with_table(Place::one().await).await;
+    let mut socket = Socket::greeted(&place, "").await;
+    socket.run(1, "BEGIN").await;
+    socket.run(1, "INSERT INTO t VALUES (1)").await;
+    socket.request(1, json!({"type": "execute", "stmt": {"sql": "SELECT ?", "args": [2]}})).await;
+    assert_eq!(socket.run(1, "COMMIT").await, "INVALID_REQUEST");
+    assert_eq!(socket.run(2, "INSERT INTO t VALUES (3)").await, "ok");
+    assert_eq!(stored(&place).await, "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_socket_needs_a_token_that_stays_in_force() {
+    let (place, change) = guarded().await;
+    let mut socket = Socket::to(&place).await;
+    assert_eq!(
+        socket.request(1, json!({"type": "open_stream"})).await,
+        "the first message must be hello"
+    );
+    let mut socket = Socket::to(&place).await;
+    assert_eq!(
+        socket.ask(json!({"type": "hello", "jwt": null})).await["error"]["code"],
+        "UNAUTHORIZED"
+    );
+    assert_eq!(socket.next().await, "the token is refused");
+    let mut socket = Socket::greeted(&place, "b").await;
+    assert_eq!(socket.run(1, "SELECT 1").await, "1");
+    change("scopes: [read], prefixes: [other]");
+    assert_eq!(socket.run(1, "SELECT 1").await, "FORBIDDEN");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_of_another_site_opens_no_socket_and_a_stopping_server_closes_them() {
+    let place = Place::one().await;
+    let headers = format!("{UPGRADE}Origin: https://other.example\r\n");
+    place.ask("GET", "/db/shop/", &headers, b"").await.problem(403, "another site");
+    let mut socket = Socket::greeted(&place, "").await;
+    place.shutdown.cancel();
+    assert_eq!(socket.next().await, "the server stops");
+}
