@@ -1,6 +1,7 @@
-"""The Python DB-API (PEP 249) for Tako's segments, over HTTP. docs/guides/python.md is the manual.
+"""The Python DB-API (PEP 249) for Tako's segments, over HTTP. docs/guides/python-scripts.md is the manual.
 
 Each `execute` and each `executemany` is one transaction, which is committed when the call returns.
+`tako_sql.db` has transactions that stay open.
 """
 
 from __future__ import annotations

@@ -1,0 +1,65 @@
+"""SQLAlchemy's dialect for `sqlite+tako://:TOKEN@HOST:PORT/NAME`: SQLite's SQL over `tako_sql.db`."""
+
+# mypy: allow-untyped-calls
+from __future__ import annotations
+
+import urllib.parse
+from typing import Any
+
+from sqlalchemy import exc
+from sqlalchemy.dialects.sqlite.base import SQLiteDialect
+from sqlalchemy.engine import URL
+from sqlalchemy.engine.interfaces import IsolationLevel
+from sqlalchemy.util import asbool
+
+from tako_sql import db
+
+_OPTIONS: dict[str, Any] = {"tls": asbool, "cafile": str, "timeout": float, "foreign_keys": asbool}
+
+
+class TakoDialect(SQLiteDialect):
+    """Options of the URL are `tls`, `cafile`, `timeout` and `foreign_keys`."""
+
+    driver = "tako"
+    supports_statement_cache = True
+    returns_native_bytes = True
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        return db
+
+    def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
+        if not url.database or not url.query.keys() <= _OPTIONS.keys():
+            raise exc.ArgumentError(
+                f"use sqlite+tako://HOST:PORT/NAME, with the options {', '.join(_OPTIONS)}"
+            )
+        options = {name: _OPTIONS[name](value) for name, value in url.query.items()}
+        scheme = "https" if options.pop("tls", "cafile" in options) else "http"
+        address = URL.create(scheme, host=url.host or "localhost", port=url.port or 8080)
+        name = urllib.parse.quote(url.database, safe="")
+        return [f"{address}/db/{name}/"], {"token": url.password, **options}
+
+    def _get_server_version_info(self, connection: Any) -> tuple[int, ...]:
+        return db.sqlite_version_info
+
+    def get_isolation_level_values(self, dbapi_connection: Any) -> list[IsolationLevel]:
+        return ["READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT"]
+
+    def get_isolation_level(self, dbapi_connection: Any) -> IsolationLevel:
+        if dbapi_connection.isolation_level is None:
+            return "AUTOCOMMIT"
+        return "SERIALIZABLE" if dbapi_connection.isolation_level == "SERIALIZABLE" else "READ COMMITTED"
+
+    def set_isolation_level(self, dbapi_connection: Any, level: IsolationLevel) -> None:
+        dbapi_connection.isolation_level = None if level == "AUTOCOMMIT" else level
+
+    def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
+        return dbapi_conn.isolation_level is None
+
+    def is_disconnect(self, e: Any, connection: Any, cursor: Any) -> bool:
+        return isinstance(e, db.InterfaceError) and "the connection is closed" in str(e)
+
+    def get_table_names(self, connection: Any, schema: str | None = None, *more: Any, **options: Any) -> Any:
+        # Scripts with an `Idempotency-Key` make this table. Alembic would propose to drop it.
+        names = super().get_table_names(connection, schema, *more, **options)
+        return [name for name in names if name != "tako_requests"]
