@@ -91,7 +91,7 @@ step_scripts() {
     examples/minio/check
 }
 
-step always servers 'an S3 server and memcached clients for the tests'
+step always servers 'an S3 server, and clients of memcached and SQL, for the tests'
 step_servers() {
     # Clones share target/tools, so only one of them may install at a time.
     exec 9> target/tools/lock

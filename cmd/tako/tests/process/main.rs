@@ -3,6 +3,7 @@
 //! All tests are one binary, so that each port is assigned only once (`support`). Every wait has a deadline
 //! and ends with the awaited event. A failed test prints the logs.
 
+mod applications;
 mod automatic;
 mod backup;
 mod check;
@@ -32,5 +33,6 @@ mod status;
 mod strangers;
 mod support;
 mod tracing;
+mod transactions;
 mod trough;
 mod upgrade;

@@ -1,0 +1,39 @@
+//! libSQL's clients, the Python package and the examples of their guides, against a cluster.
+
+use std::{path::Path, process::Command};
+
+use crate::{
+    memcached::{clients, must_run},
+    support::Cluster,
+};
+
+/// Runs a script of `tests/clients/sql`, which gets the folder of the tools and the port of a cluster.
+fn run(script: &str) {
+    let Some(tools) = clients() else { return };
+    let cluster = Cluster::started(1);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut python = Command::new(tools.join("python/bin/python"));
+    python
+        .env("PYTHONPATH", root.join("node-core/client/python"))
+        .env("PYTHONDONTWRITEBYTECODE", "1");
+    python
+        .arg(root.join("tests/clients/sql").join(script))
+        .arg(&tools)
+        .arg(cluster.proxy.to_string());
+    must_run(script, &mut python);
+}
+
+#[test]
+fn libsqls_clients_work_unchanged_and_the_guides_examples_print_what_they_show() {
+    run("programs.py");
+}
+
+#[test]
+fn the_python_package_acts_like_sqlite3() {
+    run("python/driver.py");
+}
+
+#[test]
+fn django_acts_as_on_a_file() {
+    run("python/django_backend.py");
+}

@@ -1,0 +1,105 @@
+"""Runs libSQL's clients, and the examples of the guides. Arguments: the folder of the tools, and a port."""
+
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+
+TOOLS, PORT = pathlib.Path(sys.argv.pop(1)).resolve(), sys.argv.pop(1)
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[2]
+ENVIRONMENT = {
+    **os.environ,
+    "PATH": f"{TOOLS}/python/bin:{os.environ['PATH']}",
+    "CARGO_TARGET_DIR": f"{TOOLS}/sql/rust",
+    # No tool may look for updates, report its use, or download anything.
+    "CARGO_NET_OFFLINE": "true",
+    "GOPROXY": "off",
+    "npm_config_offline": "true",
+    "npm_config_update_notifier": "false",
+    "CHECKPOINT_DISABLE": "1",
+    "PRISMA_SCHEMA_ENGINE_BINARY": shutil.which("false"),
+    "NO_COLOR": "1",
+}
+
+
+class Programs(unittest.TestCase):
+    def setUp(self):
+        self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (self.folder / "node_modules").symlink_to(TOOLS / "sql/node/node_modules")
+
+    def shell(self, command):
+        done = subprocess.run(
+            ["bash", "-ec", command],
+            cwd=self.folder,
+            env=ENVIRONMENT,
+            capture_output=True,
+            text=True,
+            timeout=600,
+            check=False,
+            stdin=subprocess.DEVNULL,
+        )
+        self.assertEqual(done.returncode, 0, f"{command}\n{done.stdout}\n{done.stderr}")
+        return done.stdout.strip()
+
+    def follow(self, page, language=None):
+        """Saves each block that begins with a file's name, and runs each console. `…` stands for any output."""
+        if language:
+            shutil.copytree(HERE / language, self.folder, dirs_exist_ok=True)
+        text = re.sub(r'(?<=localhost:|127.0.0.1:|. "PORT": )8080', PORT, (ROOT / page).read_text("utf-8"))
+        exports, count = "", 0
+        for kind, block in re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", text):
+            if name := re.match(r"(?://|#) ([\w./]+)\n", block):
+                (self.folder / name[1]).write_text(block, "utf-8")
+                count += 1
+            for command, shown in re.findall(
+                r"(?m)^\$ (.*)\n((?:[^$].*\n)*)", block if kind == "console" else ""
+            ):
+                exports += f"{command}\n" if command.startswith("export ") else ""
+                pattern = ".*".join(map(re.escape, shown.strip().split("…")))
+                self.assertRegex(self.shell(exports + command), rf"(?s)\A{pattern}\Z")
+        self.assertGreater(count, 0)
+
+    def test_clients_over_http_and_websocket(self):
+        shutil.copytree(HERE / "node", self.folder, dirs_exist_ok=True)
+        for scheme in ("http", "ws"):
+            for program in ("node client.mjs", "node drizzle.mjs", f"{TOOLS}/sql/go-client"):
+                self.assertEqual(self.shell(f"{program} {scheme}://127.0.0.1:{PORT}/db/{scheme}/"), "ok")
+        self.assertEqual(self.shell(f"node serverless.mjs http://127.0.0.1:{PORT}/db/serverless/"), "ok")
+        self.assertEqual(
+            self.shell(f"python {HERE}/python/pypi_libsql.py http://127.0.0.1:{PORT}/db/pypi/"), "ok"
+        )
+
+    def test_readme(self):
+        self.follow("README.md", "node")
+        self.assertEqual(self.shell("node shop.js"), "[ { book: 'Dune' } ]")
+
+    def test_typescript(self):
+        self.follow("docs/guides/typescript.md", "node")
+        self.shell("sed -i 's/text()/text().notNull()/' schema.js")
+        self.shell("npx drizzle-kit generate --dialect sqlite --schema schema.js")
+        url = f"DATABASE_URL=http://127.0.0.1:{PORT}/db/library/"
+        self.assertEqual(
+            self.shell(f"{url} npx drizzle-kit migrate >&2; {url} node authors.js").count("id:"), 3
+        )
+
+    def test_go(self):
+        self.follow("docs/guides/go.md", "go")
+
+    def test_rust(self):
+        self.follow("docs/guides/rust-libsql.md", "rust")
+
+    def test_django(self):
+        self.follow("docs/guides/django.md")
+        (self.folder / "test_users.py").write_text(
+            "from django.contrib.auth.models import User\nfrom django.test import TestCase\n"
+            "class Users(TestCase):\n def test_none(self): self.assertEqual(User.objects.count(), 0)\n"
+        )
+        self.assertIn("Found 1 test", self.shell("python manage.py test --settings on_tako"))
+
+
+unittest.main()

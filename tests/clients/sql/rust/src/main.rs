@@ -1,0 +1,3 @@
+//! Empty, so that installing builds only the libraries.
+
+fn main() {}
