@@ -66,8 +66,11 @@ class Stream:
 
     def __init__(self, url: str, token: str | None, cafile: str | None, timeout: float) -> None:
         address = urllib.parse.urlsplit(url if "://" in url else f"http://{url}")
-        self._base, _, self._name = address.path.strip("/").partition("db/")
-        if address.scheme not in ("http", "https") or not self._name:
+        if address.scheme not in ("http", "https"):
+            raise tako_sql.InterfaceError(f"{url} is no HTTP address; begin it with http:// or https://")
+        path = urllib.parse.quote(address.path.strip("/"), safe="/%")
+        self._base, _, self._name = path.partition("db/")
+        if not self._name:
             raise tako_sql.InterfaceError(f"{url} names no database; use http://HOST:PORT/db/NAME/")
         self._http: http.client.HTTPConnection
         if address.scheme == "https":

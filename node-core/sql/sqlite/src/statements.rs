@@ -41,7 +41,8 @@ pub struct Extent {
 #[must_use]
 pub fn skip_comments(mut script: &str) -> &str {
     loop {
-        script = script.trim_start();
+        // SQLite takes a byte order mark for a space.
+        script = script.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
         let end = match script.get(..2) {
             Some("--") => "\n",
             Some("/*") => "*/",

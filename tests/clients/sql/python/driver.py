@@ -100,6 +100,11 @@ class Driver(unittest.TestCase):
         ]:
             self.assertEqual(outcome(ours, *case), outcome(theirs, *case), case)
 
+    def test_a_name_and_a_script_are_taken_as_people_type_and_save_them(self):
+        connect("müller & co").executescript("\ufeffBEGIN;\r\nCREATE TABLE t AS SELECT 7;\r\nCOMMIT;\r\n")
+        self.assertEqual(connect("m%C3%BCller%20%26%20co").execute("SELECT * FROM t").fetchall(), [(7,)])
+        self.assertRaisesRegex(db.InterfaceError, "begin it with http", db.connect, "libsql://host/db/a/")
+
     def test_executemany_takes_many_rows_and_stores_all_or_none(self):
         connection = connect("many", isolation_level=None)
         connection.execute("CREATE TABLE t (x UNIQUE)")

@@ -82,7 +82,7 @@ struct Socket {
     streams: HashMap<i32, mpsc::UnboundedSender<Work>>,
     /// The stream of each cursor.
     cursors: HashMap<i32, i32>,
-    /// One permit for each byte of the requests that have no answer yet.
+    /// One permit for each byte of the requests that have no answer yet. This bounds the channels.
     pending: Arc<Semaphore>,
     answers: mpsc::UnboundedSender<Answer>,
     tasks: TaskTracker,

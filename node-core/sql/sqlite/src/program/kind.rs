@@ -150,6 +150,7 @@ mod tests {
             ("BEGIN DEFERRED TRANSACTION t", Kind::Begin(Begin::Deferred)),
             ("begin\texclusive transaction", Kind::Begin(Begin::Immediate)),
             ("BEGIN TRANSACTION READONLY", Kind::Begin(Begin::ReadOnly)),
+            ("\u{feff}COMMIT", Kind::Commit),
             ("BEGIN WORK", Kind::Control),
             ("END TRANSACTION", Kind::Commit),
             ("ROLLBACK", Kind::Rollback),
