@@ -503,6 +503,10 @@ async fn mandate_at_start(
     else {
         // The file was written while no coordinator ran, or the disk is new.
         let file_authority = FileAuthority::of(text);
+        if let Some(newest) = &found.newest {
+            // First, or the start after a crash would take the file for older than this configuration.
+            files.keep(newest).await?;
+        }
         files.keep_mandate(&file_authority).await?;
         return Ok((file_authority, Only::Any));
     };

@@ -1,8 +1,10 @@
 //! Tests of several coordinators with one store: one dies, is cut off, or comes back with an old
 //! disk; or all are lost.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use tako_coordinator::{Coordinator, CoordinatorOptions};
+use tako_journal::fault::{Call, Fault, FaultDisk};
 use tako_types::config::Phase;
 use tokio::time::sleep;
 
@@ -252,6 +254,35 @@ async fn a_disk_that_was_rolled_back_brings_no_older_file_into_force() {
     c1.until_error(Some("the file is older than")).await;
     sleep(A_WHILE).await;
     assert_eq!(world.newest().await.epoch, newest, "an older file changed something");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_file_on_an_old_disk_is_published_whichever_write_of_the_start_fails() {
+    for nth in 1.. {
+        let world = World::new().await;
+        let with = |seconds| file("d", None, &format!("{BY_C1}request_deadline: {seconds}s\n"));
+        let mut machine = world.machine("c1", &with(6));
+        let c1 = machine.start().await;
+        let before = machine.disk();
+        for seconds in [7, 8] {
+            c1.must_take(&with(seconds)).await;
+        }
+        c1.kill().await;
+        machine.roll_back_to(before);
+        machine.write(&with(9));
+        let options = machine.options();
+        let disk = Arc::new(FaultDisk::new(options.disk.clone()));
+        disk.fail_nth(Call::Rename, nth, Fault::Error(std::io::ErrorKind::Other));
+        let has_failed = Coordinator::start(CoordinatorOptions { disk, ..options }).await.is_err();
+        let _c1 = machine.start().await;
+        sleep(A_WHILE).await;
+        let deadline = world.newest().await.config.cluster.request_deadline;
+        assert_eq!(deadline, Duration::from_secs(9), "write {nth}");
+        if !has_failed {
+            assert!(2 < nth);
+            break;
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
