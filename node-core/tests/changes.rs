@@ -282,3 +282,35 @@ async fn no_sibling_is_lost_that_was_acknowledged_while_a_replica_dies() {
         assert_eq!(times, 1, "{value}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_client_of_a_hot_counter_gets_a_number_of_its_own_in_the_order_of_time() {
+    const CLIENTS: u64 = 24;
+    const TIMES: u64 = 20;
+    let cluster = Cluster::started(&one_bucket(3), &THREE).await;
+    // Until then they choose different proposers, which outbid each other.
+    for asker in THREE.map(|id| cluster.serving(id)) {
+        crate::common::eventually("it sees all serve", async || asker.completeness().is_ok()).await;
+    }
+    put(cluster.serving("n1"), "k", "0").await.expect("written");
+    let add =
+        Change::new(Condition::Present, template("k", Kind::Value, "", 0)).edited(Edit::Add(1));
+    let count = async |id: &&str| {
+        let mut told = Vec::new();
+        for _ in 0..TIMES {
+            let outcome = cluster.serving(id).change_with_retries(&add, DEADLINE).await;
+            let Ok(ChangeOutcome::Done { version, record: Some(record) }) = outcome else {
+                panic!("{outcome:?}")
+            };
+            told.push((version, crate::common::text(&record).parse::<u64>().expect("a number")));
+        }
+        assert!(told.is_sorted());
+        told
+    };
+    let clients = THREE.iter().cycle().take(CLIENTS as usize).map(&count);
+    let mut told = futures::future::join_all(clients).await.concat();
+    told.sort_unstable();
+    assert!(told.iter().map(|(_, number)| *number).eq(1..=CLIENTS * TIMES));
+    assert!(told.is_sorted_by(|a, b| a.0 < b.0), "two have one version");
+    assert_eq!(counted(&cluster, "n2").await as u64, CLIENTS * TIMES);
+}

@@ -3,15 +3,15 @@
 //! ```text
 //! change           the span and the latency
 //! forward_change   to the replica that runs this key's conditional writes
-//! run_change       there: the key's lock, and the deadline
+//! run_change       there: the key's lock, or else its queue (queue.rs); the deadline
 //! try_ballots      prepare_all: a majority promises, and shows its records (rounds.rs)
-//!                  does the condition hold of the newest? (edit.rs)
+//!                  does the condition hold of the newest? (edit.rs; fold.rs for several writes)
 //!                  accept_all: a majority takes the record above it
 //! ```
 //! Any process can run a conditional write, but two that do so for one key at once only delay each
 //! other. So all processes ask the same replica: the first that serves, in an order that depends on
-//! the key. There, conditional writes of one key wait for each other (`key_locks.rs`). This is for
-//! speed only; correctness does not depend on it.
+//! the key. There, conditional writes of one key wait for each other (`key_locks.rs`), and those that
+//! wait together share a round. This is for speed only; correctness does not depend on it.
 //!
 //! Guarantee, for keys whose plain writes go to a majority (`consistency` `quorum` or `all`):
 //! - A conditional write that ends with `Done` saw every write that was complete before it began.
@@ -34,14 +34,20 @@
 //! The replica's side: `engine/conditional.rs`, docs/decisions/0006-promises.md.
 
 mod edit;
+mod fold;
 pub(super) mod key_locks;
+pub(super) mod queue;
 mod rounds;
 mod siblings;
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use edit::Next;
-use futures::future::BoxFuture;
+use fold::{Folded, Round};
+use futures::{FutureExt as _, future::BoxFuture};
+use queue::Pending;
 pub(super) use rounds::{AcceptOutcome, MajorityRecord, PromiseRound};
 use tako_budget::{Share, Stage};
 use tako_flatbuf::{ChangeOutcome, Condition, Edit, Record, Request, Response, RpcError};
@@ -232,7 +238,8 @@ impl QuorumClient {
         order
     }
 
-    /// Runs a conditional write from this process, when it is the key's turn. `rounds` may have its first round.
+    /// Runs a conditional write from this process, when it is the key's turn. `rounds` may have its first round. A
+    /// write with rounds or a latest time of its own shares no round with others.
     ///
     /// # Errors
     /// Those of [`Self::change`].
@@ -245,37 +252,63 @@ impl QuorumClient {
         Box::pin(async move {
             let until = Instant::now() + deadline;
             self.metrics.changes.fetch_add(1, Ordering::Relaxed);
-            let Ok(_turn) = timeout_at(until, self.key_locks.of(&change.key())).await else {
-                let text = "too many conditional writes of this key are waiting; retry";
-                return Err(RequestError::Busy(text.to_owned()));
+            let (key, pending) = (change.key(), Pending::new(change.clone(), until));
+            let may_share =
+                rounds.first.is_none() && !rounds.continues && change.until_micros.is_none();
+            let tried = match may_share {
+                true => match self.key_locks.of(&key).now_or_never() {
+                    Some(_turn) => self.run_alone(&pending, rounds, deadline).await,
+                    None => {
+                        self.metrics.changes_queued.fetch_add(1, Ordering::Relaxed);
+                        self.queue_change(&pending).await
+                    }
+                },
+                false => match timeout_at(until, self.key_locks.of(&key)).await {
+                    Ok(_turn) => self.run_alone(&pending, rounds, deadline).await,
+                    Err(_) => Err(too_many_waiting()),
+                },
             };
-            let mut is_out = false;
-            let tried = self.try_ballots(change, rounds, until, &mut is_out);
-            let tried = timeout_at(until, tried).await;
-            let outcome = match tried.unwrap_or(Err(RequestError::Deadline(deadline))) {
+            let is_out = pending.withdraw();
+            let outcome = match tried {
                 Err(error) if is_out => Ok(unknown(error.to_string())),
                 settled => settled,
             };
-            tracing::debug!(key = ?change.key(), ?outcome, is_out, "changed");
+            tracing::debug!(?key, ?outcome, is_out, "changed");
             outcome
         })
     }
 
-    /// Tries one ballot after the other. `is_out` is true while replicas may hold the record.
+    /// Runs the rounds of one write. The caller has the key's lock.
+    async fn run_alone(
+        &self,
+        pending: &Arc<Pending>,
+        rounds: &mut Rounds,
+        deadline: Duration,
+    ) -> Result<ChangeOutcome, RequestError> {
+        let tried = self.try_ballots(std::slice::from_ref(pending), rounds, pending.until);
+        let tried = timeout_at(pending.until, tried).await;
+        let mut outcomes = tried.unwrap_or(Err(RequestError::Deadline(deadline)))?;
+        outcomes.pop().flatten().ok_or(RequestError::Contended)
+    }
+
+    /// Tries one ballot after the other, for writes of one key that share the round. Returns the outcome of each;
+    /// `None` for one that has done nothing and needs another round.
     async fn try_ballots(
         &self,
-        change: &Change,
+        writes: &[Arc<Pending>],
         rounds: &mut Rounds,
         until: Instant,
-        is_out: &mut bool,
-    ) -> Result<ChangeOutcome, RequestError> {
+    ) -> Result<Vec<Option<ChangeOutcome>>, RequestError> {
         self.check_clock()?;
-        let key = change.key();
+        let Some(key) = writes.first().map(|write| write.change.key()) else {
+            return Ok(Vec::new());
+        };
         let mut context =
             RequestContext::begin(&self.replica_client, &key, self.clock.now_micros(), until);
         let (mut pause, mut below) = (PAUSE_MIN, Version::ZERO);
         let (budget, mut share) = (self.replica_client.budget(), Share::of(Stage::Edit));
         for _ in 0..CHANGE_TRIES_MAX {
+            let is_carried = rounds.first.is_some();
             let (ballot, round) =
                 self.first_round(&mut context, &key, rounds.first.take(), below).await?;
             let held = match round {
@@ -292,34 +325,42 @@ impl QuorumClient {
             };
             let base = held.version();
             below = below.max(base).max(ballot);
-            let bytes = change.memory_bytes(held.record.as_ref());
+            let bytes = memory_bytes(writes, held.record.as_ref());
             if !budget.try_grow(&mut share, bytes) {
                 drop((held, share));
                 share = budget.take(Stage::Edit, bytes).await;
                 continue;
             }
-            let record = match self.decide(change, &context, &held, ballot).await? {
-                Decision::Write(record) => record,
-                Decision::Refuse(outcome) => return Ok(outcome),
-                Decision::Again => continue,
-            };
-            let told = change.edit.tells().then(|| record.clone());
             let mut next = match rounds.continues {
                 true => Some(self.issue().await?).filter(|next| ballot < *next),
                 false => None,
             };
-            // If the caller drops this future from here on, the outcome is unknown.
-            *is_out = true;
+            let now_micros = self.clock.now_micros();
+            let value_bytes_max = context.document.config.cluster.value_bytes_max;
+            // If a caller goes away from here on, the outcome of its write is unknown.
+            let Folded { record, outcomes } =
+                decide(writes, Round { held: &held, ballot, now_micros, value_bytes_max });
+            let Some(record) = record else {
+                // A first round that ran before these writes came may have missed a write that they must see.
+                if is_carried || !self.is_lasting(&held, &key, &context).await? {
+                    continue;
+                }
+                return Ok(outcomes);
+            };
             match self.accept_all(&mut context, base, record.clone(), &mut next).await? {
                 AcceptOutcome::Done => {
                     let held = MajorityRecord { record: Some(record), is_settled: true };
                     rounds.first = next.map(|ballot| FirstRound { context, ballot, held });
-                    return Ok(ChangeOutcome::Done { version: ballot, record: told });
+                    return Ok(outcomes);
                 }
-                AcceptOutcome::InDoubt(reason) => return Ok(unknown(reason)),
+                AcceptOutcome::InDoubt(reason) => {
+                    // A refusal may be due to a write of this round, which may not have happened.
+                    let written = outcomes.into_iter().map(|outcome| outcome.filter(fold::writes));
+                    return Ok(written.map(|it| it.map(|_| unknown(reason.clone()))).collect());
+                }
                 AcceptOutcome::ByNone { highest } => below = below.max(highest),
             }
-            *is_out = false;
+            writes.iter().for_each(|write| write.recall());
         }
         Err(RequestError::Contended)
     }
@@ -345,45 +386,44 @@ impl QuorumClient {
         Ok((ballot, self.prepare_all(context, key, ballot).await?))
     }
 
-    /// Applies the condition and the edit to the record that a majority showed.
-    async fn decide(
+    /// True if the record that a majority showed stays. No client may find later that a condition which failed for
+    /// it holds after all.
+    async fn is_lasting(
         &self,
-        change: &Change,
-        context: &RequestContext,
         held: &MajorityRecord,
-        ballot: Version,
-    ) -> Result<Decision, RequestError> {
-        let live = held.record.as_ref().filter(|it| it.is_live_at(self.clock.now_micros()));
-        if change.until_micros.is_some_and(|until| until < ballot.micros) {
-            return Ok(Decision::Refuse(ChangeOutcome::Fails {
-                version: live.map(Record::version),
-            }));
+        key: &StoredKey,
+        context: &RequestContext,
+    ) -> Result<bool, RequestError> {
+        if held.is_settled {
+            return Ok(true);
         }
-        let next = Next { version: ballot, root: held.root() };
-        let limit = context.document.config.cluster.value_bytes_max;
-        let refused = match change.record(live, next, limit) {
-            Ok(record) => return Ok(Decision::Write(record)),
-            Err(refused) => refused,
-        };
-        // No client may find later that the condition holds after all. So the record that it fails for has to stay.
-        if !held.is_settled
-            && self.get_settled(&change.key(), context.until).await?.map(|it| it.version())
-                != held.record.as_ref().map(Record::version)
-        {
-            return Ok(Decision::Again);
-        }
-        Ok(Decision::Refuse(refused.into()))
+        let settled = self.get_settled(key, context.until).await?;
+        Ok(settled.map(|it| it.version()) == held.record.as_ref().map(Record::version))
     }
 }
 
-/// The step that follows a first round.
-enum Decision {
-    /// The condition holds, and this is the record for the second round.
-    Write(Record),
-    /// The write ends without a record.
-    Refuse(ChangeOutcome),
-    /// The record that it would fail for has been replaced meanwhile.
-    Again,
+/// Folds the writes that are still wanted, and marks those that enter the record as sent.
+fn decide(writes: &[Arc<Pending>], round: Round<'_>) -> Folded {
+    let sent: Vec<usize> = (0..writes.len()).filter(|at| writes[*at].send()).collect();
+    let folded = round.fold(&sent.iter().map(|at| &writes[*at].change).collect::<Vec<_>>());
+    let mut outcomes = vec![None; writes.len()];
+    for (at, outcome) in sent.into_iter().zip(folded.outcomes) {
+        if !outcome.as_ref().is_some_and(fold::writes) {
+            writes[at].recall();
+        }
+        outcomes[at] = outcome;
+    }
+    Folded { outcomes, ..folded }
+}
+
+/// Memory for a round: that of its largest write, and of the small records of the others.
+fn memory_bytes(writes: &[Arc<Pending>], present: Option<&Record>) -> usize {
+    let each = || writes.iter().map(|write| write.change.memory_bytes(present));
+    each().sum::<usize>().min(each().max().unwrap_or(0) + fold::ROUND_BYTES_MAX)
+}
+
+fn too_many_waiting() -> RequestError {
+    RequestError::Busy("too many conditional writes of this key are waiting; retry".to_owned())
 }
 
 /// Pauses because another writer is at the key. The length differs from try to try, so one of them

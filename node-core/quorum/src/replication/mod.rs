@@ -40,14 +40,14 @@ mod write;
 
 use std::{
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use change::key_locks::KeyLocks;
 pub use change::{Change, FirstRound, Rounds};
+use change::{key_locks::KeyLocks, queue::Queues};
 use completed::Completed;
 pub use health::Health;
 use health::{Needs, spare_of};
@@ -75,7 +75,7 @@ const FINISHING_COUNT_MAX: usize = 4_096;
 const BYTES_PER_SECOND_MIN: u32 = 4 << 20;
 
 /// Reason why a client's request failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
     /// The request is invalid as it is.
@@ -163,6 +163,8 @@ pub struct ServingMetrics {
     pub held: AtomicU64,
     /// Conditional writes that this process ran.
     pub changes: AtomicU64,
+    /// Those of them that found their key busy, and waited to share a round.
+    pub changes_queued: AtomicU64,
     /// Reads that wrote the newest record back, because replicas differed or another set might miss it.
     pub write_backs: AtomicU64,
     /// Writes sent again with a higher version.
@@ -197,6 +199,9 @@ pub struct QuorumClient {
     asked_for_steps: AskedForSteps,
     completed: Completed,
     key_locks: KeyLocks,
+    queues: Queues,
+    /// For tasks that outlive a request.
+    me: Weak<Self>,
     stopped: AtomicBool,
     /// Stores the ceiling below which versions are issued. A proxy has none, because its origin is unique.
     ceiling: OnceLock<Arc<dyn ClockCeiling>>,
@@ -206,7 +211,7 @@ impl QuorumClient {
     /// Runs requests over `replica_client`, with versions from `clock`.
     #[must_use]
     pub fn new(replica_client: Arc<ReplicaClient>, clock: HybridClock) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new_cyclic(|me| Self {
             replica_client,
             clock,
             metrics: ServingMetrics::default(),
@@ -216,6 +221,8 @@ impl QuorumClient {
             asked_for_steps: AskedForSteps::default(),
             completed: Completed::default(),
             key_locks: KeyLocks::default(),
+            queues: Queues::default(),
+            me: me.clone(),
             stopped: AtomicBool::new(false),
             ceiling: OnceLock::new(),
         })

@@ -71,7 +71,8 @@ async fn serving_over(
     let peers = Peers::new(Arc::new(network.as_host("proxy")), PeerOptions::new(me.clone()));
     let replica_client =
         ReplicaClient::new(me, config, Arc::new(Membership::default()), Arc::new(peers));
-    let serving = QuorumClient::new(replica_client, HybridClock::new(Arc::new(SystemClock), 1, 0));
+    let serving =
+        QuorumClient::new(replica_client, HybridClock::new(Arc::new(SystemClock), 1 << 32, 0));
     let stop = CancellationToken::new();
     let mut fakes = BTreeMap::new();
     for id in ids {

@@ -41,6 +41,14 @@ impl KeyLocks {
     }
 }
 
+impl Turn<'_> {
+    /// True if another task waits for this lock.
+    pub(super) fn is_wanted(&self) -> bool {
+        // The map has one reference, and this turn has two.
+        3 < Arc::strong_count(&self.place.queue)
+    }
+}
+
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut queues = self.turns.0.lock();
@@ -62,18 +70,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_of_a_key_wait_for_each_other_in_their_order_and_leave_nothing() {
+    fn changes_of_a_key_wait_for_eachother_in_their_order_and_leave_nothing() {
         let turns = KeyLocks::default();
         let key = |text: &'static [u8]| {
             Key::new(0, Bytes::from_static(text)).expect("a short key").stored()
         };
         let (a, b) = (key(b"a"), key(b"b"));
         let first = turns.of(&a).now_or_never().expect("nobody else");
-        let _other = turns.of(&b).now_or_never().expect("another key");
+        let other = turns.of(&b).now_or_never().expect("another key");
         let (mut second, mut third) = (Box::pin(turns.of(&a)), Box::pin(turns.of(&a)));
         assert!(
             second.as_mut().now_or_never().is_none() && third.as_mut().now_or_never().is_none()
         );
+        assert!(first.is_wanted() && !other.is_wanted());
         drop(first);
         assert!(third.as_mut().now_or_never().is_none(), "it came after the second");
         drop(second);

@@ -1,5 +1,7 @@
 //! Conditional writes over replicas with scripted answers, where only some replicas take the record.
 
+mod shared;
+
 use std::sync::Mutex;
 
 use tako_flatbuf::{PrepareOutcome, PutOutcome, StatAnswer};
@@ -24,6 +26,7 @@ struct Acceptor {
     /// Versions of all Accepts that it received.
     offered: Mutex<Vec<Version>>,
     repairs: Mutex<usize>,
+    prepares: Mutex<usize>,
     /// It refuses repairs below this version.
     promised: Mutex<Version>,
 }
@@ -36,6 +39,8 @@ enum Accept {
     Taken,
     /// Refused because of a newer record.
     Refused,
+    /// As a real replica decides.
+    Usual,
 }
 
 fn accepted() -> PutOutcome {
@@ -47,6 +52,9 @@ impl Acceptor {
         let mut held = self.held.lock().expect("no test panics holding it");
         let version = held.as_ref().map(Record::version).unwrap_or_default();
         let lost = || Some(Err(RpcError::unavailable("the answer is lost")));
+        if matches!(request, Request::Prepare { .. }) {
+            *self.prepares.lock().expect("no test panics holding it") += 1;
+        }
         match request {
             Request::Prepare { ballot, .. } if *ballot < version => {
                 Some(Ok(Response::Prepare(PrepareOutcome::Refused { version })))
@@ -59,25 +67,28 @@ impl Acceptor {
                 covered: false,
                 voting: true,
             }))),
-            Request::Accept { base, record, .. } => {
+            Request::Accept { base, record, next, .. } => {
                 self.offered.lock().expect("no test panics holding it").push(record.version());
                 let mut accepts = self.accepts.lock().expect("no test panics holding it");
-                let fate = (!accepts.is_empty()).then(|| accepts.remove(0));
+                let fate = if accepts.is_empty() { Accept::Usual } else { accepts.remove(0) };
                 match fate {
-                    Some(Accept::Lost) => lost(),
-                    Some(Accept::Taken) => {
+                    Accept::Lost => lost(),
+                    Accept::Taken => {
                         *held = Some(record.clone());
                         lost()
                     }
-                    Some(Accept::Refused) => {
+                    Accept::Refused => {
                         Some(Ok(Response::Accept(PutOutcome::Superseded { version: *base })))
                     }
-                    None if *base < version && version != record.version() => {
+                    Accept::Usual if *base < version && version != record.version() => {
                         Some(Ok(Response::Accept(PutOutcome::Superseded { version })))
                     }
-                    None => {
+                    Accept::Usual => {
                         *held = Some(record.clone());
-                        Some(Ok(Response::Accept(accepted())))
+                        Some(Ok(match next {
+                            Some(_) => Response::AcceptAndPromise(accepted()),
+                            None => Response::Accept(accepted()),
+                        }))
                     }
                 }
             }

@@ -20,7 +20,7 @@ pub(in crate::replication) struct Fake {
     name: String,
     answers: OnceLock<Answers>,
     /// Time that each answer takes.
-    pub(super) delay: OnceLock<Duration>,
+    pub(in crate::replication) delay: OnceLock<Duration>,
     asked: Mutex<BTreeMap<&'static str, usize>>,
     /// The configurations that it has, one after the other. The next one follows as soon as a caller uses the
     /// first. It refuses older epochs; without any configuration it accepts every epoch.
