@@ -143,6 +143,20 @@ step_minio() {
     linted cargo test --workspace --test process -- s3
 }
 
+step seldom clouds 'object store tests on az:// against Azurite, and on gs:// against a stand-in'
+step_clouds() {
+    python_tool moto moto_server 'moto[server]==5.2.5'
+    [[ -x target/tools/azurite/node_modules/.bin/azurite-blob ]] ||
+        npm install --silent --no-audit --no-fund --ignore-scripts --prefix target/tools/azurite azurite@3.37.0
+    export TAKO_REQUIRE_S3=1 GOOGLE_BEARER_TOKEN=dummy
+    for server in azurite google; do
+        export TAKO_TEST_S3=$server
+        linted cargo test --workspace --lib -- tests::{backups,cached,hybrid,restores,steps,stores}::
+        linted cargo test --workspace --test s3
+        linted cargo test --workspace --test process -- s3
+    done
+}
+
 step seldom terraform 'Terraform modules, without an AWS account'
 step_terraform() { TAKO=$PWD/target/debug/tako terraform/check; }
 

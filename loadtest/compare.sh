@@ -96,7 +96,7 @@ start_etcd() {
         --initial-advertise-peer-urls "http://127.0.0.1:$etcd_peer" \
         --initial-cluster "default=http://127.0.0.1:$etcd_peer"
     until curl -sf "http://127.0.0.1:$etcd/health" > /dev/null; do sleep 0.1; done
-    servers+=("etcd, JSON gateway=etcd://127.0.0.1:$etcd")
+    servers+=("etcd=etcd://127.0.0.1:$etcd")
 }
 load() { # NAME TITLE WHAT OPTION…
     [[ $loads == *" $1 "* ]] || return 0

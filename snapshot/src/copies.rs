@@ -3,16 +3,20 @@
 //! Invariant: a copy is either complete or absent. Its bytes equal those of the table in the store, which
 //! never change. So a lost or damaged copy only costs requests to the store.
 //!
+//! Ranges of other tables are in the hybrid cache, which shares the disk with the copies.
+//!
 //! Which tables are copied and which are deleted: docs/decisions/0017-tables-on-disk.md.
 
 mod fetch;
 mod file;
 mod room;
+mod share;
 mod store;
 mod upload;
 
 use std::{
     collections::HashMap,
+    ops::Range,
     path::{Path, PathBuf},
     sync::{
         Arc, Weak,
@@ -24,7 +28,7 @@ use std::{
 use object_store::{MultipartUpload, ObjectStore, PutPayload};
 use parking_lot::{Mutex, RwLock};
 use slatedb::VersionedManifest;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tracing::warn;
 
 use fetch::Cold;
@@ -33,6 +37,8 @@ use file::Part;
 pub(crate) use file::TableFile;
 use store::LocalFirst;
 use upload::CopiedUpload;
+
+use crate::hybrid::{Found, Hybrid};
 
 /// Size of one request when a table is fetched.
 const FETCH_BYTES: u64 = 8 << 20;
@@ -44,6 +50,9 @@ const OPENING_READS: u64 = 4;
 const WANTED_MAX: usize = 256;
 /// Number of new tables that are written to the disk at once. Each stays in memory until it is written.
 const KEPT_AT_ONCE: usize = 4;
+/// The caches on the disk sync after so many bytes. They need no durability. But the system would write all that they
+/// leave in its memory at once, and the journal's syncs would wait behind that for tenths of a second.
+pub(crate) const UNSYNCED_BYTES_MAX: usize = 512 << 10;
 /// First pause in writing copies after the disk refused one. Each further refusal doubles the pause.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -56,8 +65,17 @@ pub(crate) enum Place {
     None,
     /// This folder, which is the store itself.
     Store(PathBuf),
-    /// Copies in this folder. They take at most this many bytes; without a number, as many as stay free.
+    /// Copies in this folder. With the hybrid cache, they take at most this many bytes; without a number, as
+    /// many as stay free.
     Folder(PathBuf, Option<u64>),
+}
+
+/// A state of a database that is open on this node.
+#[derive(Debug)]
+pub(crate) struct OpenState {
+    database: object_store::path::Path,
+    tables: Vec<String>,
+    bytes: u64,
 }
 
 /// The tables that this node has on its disk.
@@ -65,10 +83,14 @@ pub(crate) enum Place {
 pub(crate) struct Copies {
     place: Place,
     files: RwLock<HashMap<String, Arc<TableFile>>>,
-    /// For each table, the number of reads that the store answered.
+    hybrid: Option<Hybrid>,
+    /// Bytes that copies leave to the hybrid cache, even before it has taken them.
+    promised: AtomicU64,
+    /// For each table without a copy, the number of recent reads.
     asked: Mutex<HashMap<String, u32>>,
-    /// For each state that is open on this node, the names of its tables.
-    in_use: Mutex<Vec<Weak<[String]>>>,
+    /// The open states, oldest first.
+    in_use: Mutex<Vec<Weak<OpenState>>>,
+    state_opened: Notify,
     wanted: mpsc::Sender<Wanted>,
     /// Tables that a starting node has yet to fetch. They wait until no table is [`Self::wanted`].
     cold: Cold,
@@ -87,13 +109,19 @@ struct Pause {
 
 impl Copies {
     /// Finds the copies of an earlier run. Also returns the queue that [`Self::run`] takes.
-    pub(crate) fn open(place: Place) -> (Arc<Self>, mpsc::Receiver<Wanted>) {
+    pub(crate) fn open(
+        place: Place,
+        hybrid: Option<Hybrid>,
+    ) -> (Arc<Self>, mpsc::Receiver<Wanted>) {
         let (wanted, receiver) = mpsc::channel(WANTED_MAX);
         let copies = Self {
             place,
             files: RwLock::default(),
+            hybrid,
+            promised: AtomicU64::new(0),
             asked: Mutex::default(),
             in_use: Mutex::default(),
+            state_opened: Notify::new(),
             wanted,
             cold: Cold::default(),
             keeping: Arc::new(Semaphore::new(KEPT_AT_ONCE)),
@@ -140,15 +168,54 @@ impl Copies {
         &self,
         path: &object_store::path::Path,
         manifest: &VersionedManifest,
-    ) -> Arc<[String]> {
+    ) -> Option<Arc<OpenState>> {
         if self.place == Place::None {
-            return Arc::from([]);
+            return None;
         }
         self.warm(path, manifest);
-        let tables = manifest.all_sst_views().map(|view| view.sst.id.value().to_string());
-        let tables: Arc<[String]> = tables.collect();
-        self.in_use.lock().push(Arc::downgrade(&tables));
-        tables
+        let state = Arc::new(OpenState {
+            database: path.clone(),
+            tables: manifest.all_sst_views().map(|view| view.sst.id.value().to_string()).collect(),
+            bytes: manifest.all_sst_views().map(|view| view.estimate_size()).sum(),
+        });
+        for file in state.tables.iter().filter_map(|table| self.file(table)) {
+            file.unused.store(0, Ordering::Relaxed);
+        }
+        self.in_use.lock().push(Arc::downgrade(&state));
+        self.state_opened.notify_one();
+        Some(state)
+    }
+
+    /// The hybrid cache, if copies are made on the node's own disk.
+    pub(crate) fn hybrid(&self) -> Option<&Hybrid> {
+        self.hybrid.as_ref()
+    }
+
+    /// Reads a range of the table at `location` from its copy, or else from the hybrid cache.
+    pub(crate) async fn read(
+        &self,
+        table: &str,
+        location: &object_store::path::Path,
+        range: Range<u64>,
+    ) -> Option<Found> {
+        let Some(file) = self.file(table) else {
+            // Boxed, so that reads of copies need no room for it.
+            let found = Box::pin(self.hybrid()?.get(table, range)).await?;
+            self.was_asked(table, location, found.table_bytes);
+            return Some(found);
+        };
+        // SlateDB panics if it gets fewer bytes than it expects.
+        if file.bytes < range.end || range.is_empty() {
+            return None;
+        }
+        match file.read(range).await {
+            Ok(bytes) => Some(Found { bytes, table_bytes: file.bytes }),
+            Err(error) => {
+                self.remove(table);
+                self.refused(&error);
+                None
+            }
+        }
     }
 
     /// True if tables are read on a disk, so that [`Self::run`] has work.
@@ -182,7 +249,9 @@ impl Copies {
     }
 
     fn add(&self, table: &str, file: TableFile) {
-        self.asked.lock().remove(table);
+        // Otherwise the new copy would be the coldest one, and the next to go.
+        let reads = self.asked.lock().remove(table).unwrap_or(0);
+        file.reads.fetch_add(reads, Ordering::Relaxed);
         self.pause.lock().length = Duration::ZERO;
         self.bytes.fetch_add(file.bytes, Ordering::Relaxed);
         if let Some(before) = self.files.write().insert(table.to_owned(), Arc::new(file)) {
@@ -200,16 +269,20 @@ impl Copies {
         }
     }
 
-    /// Counts a read of a table of `bytes` that the store answered, and proposes to fetch the table if it is
-    /// read often.
+    /// Counts a read of a table of `bytes` that has no copy, and proposes to fetch the table if it is read
+    /// often.
     ///
     /// That is when the reads took as many requests as fetching the table would, besides those of opening it.
     /// Example: a table of 24 MiB needs 3 requests, so it is proposed at its 7th read.
     fn was_asked(&self, table: &str, location: &object_store::path::Path, bytes: u64) {
         let mut asked = self.asked.lock();
-        let reads = asked.entry(table.to_owned()).or_default();
-        *reads = reads.saturating_add(1);
-        let reads = *reads;
+        let reads = match asked.get_mut(table) {
+            Some(reads) => {
+                *reads = reads.saturating_add(1);
+                *reads
+            }
+            None => *asked.entry(table.to_owned()).or_insert(1),
+        };
         drop(asked);
         let requests = bytes.div_ceil(FETCH_BYTES) + OPENING_READS;
         // If there was no room for the table, it is proposed again when its reads have doubled.

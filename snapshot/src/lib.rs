@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! step:  rows + due rows + meta -> one batch -> SST + manifest (checkpoint) -> announce
-//! read:  key -> filters and indexes (meta cache) -> one block (block cache) -> copy of the table -> store
+//! read:  key -> filters and indexes (meta cache) -> one block: copy of the table, hybrid cache, or store
 //! ```
 //!
 //! Calls: tako-types, SlateDB, foyer, object_store. Called by: the node's snapshotter and vote, and the
@@ -23,6 +23,7 @@ mod filter;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod grace;
+mod hybrid;
 mod maintain;
 mod merge;
 mod merge_memory;

@@ -20,6 +20,8 @@ use tako_types::{PartitionId, RecordStat, limits::STORE_DEADLINE};
 
 use crate::{
     Checkpoint, DueRow, Meta, SnapshotError,
+    copies::OpenState,
+    hybrid::keeping,
     rows::{LISTING, ListRange, META_KEY, RECORDS, client_key, decode_stat},
     snapshots::{Shared, Through, bounded},
     tables::Tables,
@@ -62,7 +64,7 @@ pub struct PartitionReader {
     l0_tables: usize,
     pub(crate) table_bytes: u64,
     /// Protects the copies of this state's tables from deletion.
-    _copies: Arc<[String]>,
+    _copies: Option<Arc<OpenState>>,
 }
 
 impl PartitionReader {
@@ -95,7 +97,8 @@ impl PartitionReader {
         if let (Some(tables), Some(db)) = (&self.tables, &self.db)
             && WARMED_BYTES_MIN < self.table_bytes
         {
-            self.shared.tasks.spawn(tables.load_all(self.shared.clone(), Arc::downgrade(db)));
+            let loading = tables.load_all(self.shared.clone(), Arc::downgrade(db));
+            self.shared.tasks.spawn(keeping(loading));
         }
     }
 
@@ -139,7 +142,7 @@ impl PartitionReader {
     ) -> BoxFuture<'a, Result<Option<Bytes>, SnapshotError>> {
         Box::pin(async move {
             let db = self.db()?;
-            bounded(STORE_DEADLINE, async {
+            keeping(bounded(STORE_DEADLINE, async {
                 if let Some(tables) = &self.tables {
                     match tables.get(&self.shared, db, key, share).await {
                         Ok(found) => return Ok(found),
@@ -147,7 +150,7 @@ impl PartitionReader {
                     }
                 }
                 Ok(Box::pin(db.get_with_options(key, &ReadOptions::default())).await?)
-            })
+            }))
             .await
         })
     }

@@ -28,6 +28,7 @@ use crate::{
     clock::StoreClock,
     compaction_pause::Hold,
     copies::{Copies, Place},
+    hybrid::Hybrid,
     merge::RecordMerge,
     settings,
     store::Store,
@@ -39,6 +40,8 @@ const CLOSE_DEADLINE: Duration = Duration::from_secs(15);
 pub(crate) const CACHE_ID: u64 = 0;
 /// Obsolete cache folders, which are deleted at start.
 const EARLIER_CACHE: [&str; 2] = ["blocks", "meta"];
+/// The hybrid cache has one part in this many of the memory for blocks, in addition to it.
+const HYBRID_MEMORY_PART: usize = 8;
 /// A replica has half of this time to move on to a newer step. That takes seconds if the step was announced
 /// to it. It takes longer if the replica learns of the step by gossip and the store is slow.
 const LEASE_MIN: Duration = Duration::from_secs(2 * 60);
@@ -53,8 +56,8 @@ pub struct SnapshotOptions {
     /// Memory that filters and indexes may take if that fifth is less. They need about 6 bytes per record. A
     /// read of a key that is not in memory needs all of them.
     pub metadata_bytes: usize,
-    /// Folder for copies of tables, and the bytes that they may take. Without a number, copies take at most
-    /// as many bytes as stay free. If the store itself is a folder, its files are read directly.
+    /// Folder for copies of tables and the hybrid cache, and the bytes that they may take. Without a number, they
+    /// take at most as many bytes as stay free. If the store itself is a folder, its files are read directly.
     pub cache_disk: Option<(PathBuf, Option<u64>)>,
     /// Compress new tables. Off by default, because nodes of the first release cannot read compressed tables,
     /// and may start on a restored cluster.
@@ -179,7 +182,11 @@ impl Snapshots {
                 (None, Some((folder, bytes))) => Place::Folder(folder.join("tables"), *bytes),
                 (None, None) => Place::None,
             };
-            let (copies, wanted) = Copies::open(place);
+            let hybrid = options.cache_disk.as_ref().filter(|_| store.folder().is_none());
+            let hybrid = hybrid.map(|(folder, _)| {
+                Hybrid::new(folder.join("hybrid"), options.cache_memory_bytes / HYBRID_MEMORY_PART)
+            });
+            let (copies, wanted) = Copies::open(place, hybrid);
             let cache = cache::open(options.cache_memory_bytes, options.metadata_bytes);
             let closing = CancellationToken::new();
             let shared = Shared {
@@ -206,7 +213,18 @@ impl Snapshots {
                 let copying = shared.copying.clone().run_until_cancelled_owned(run);
                 shared.options.upkeep.spawn(&shared.tasks, copying);
             }
-            Ok(Arc::new(Self { shared: Arc::new(shared) }))
+            let shared = Arc::new(shared);
+            if shared.copies.hybrid().is_some() {
+                let (all, node) = (shared.options.metadata_bytes, Arc::downgrade(&shared));
+                let memory = move || {
+                    (all, all.saturating_sub(node.upgrade().map_or(0, |it| it.tables.bytes())))
+                };
+                let run = shared.copies.clone().share_disk(memory);
+                let sharing = shared.copying.clone().run_until_cancelled_owned(run);
+                // Reads wait for the cache's threads, which get the priority of this task.
+                shared.options.upkeep.spawn_urgent(&shared.tasks, sharing);
+            }
+            Ok(Arc::new(Self { shared }))
         })
     }
 
@@ -283,16 +301,28 @@ impl Snapshots {
         self.shared.copies.on_disk()
     }
 
-    /// Number of times that the disk refused a copy of a table.
+    /// Number of times that the disk refused a copy of a table, or failed under the hybrid cache.
     #[must_use]
     pub fn cache_failures(&self) -> u64 {
         self.shared.copies.failures()
     }
 
-    /// Memory that filters and indexes take.
+    /// Memory that filters, indexes and the hybrid cache take.
     #[must_use]
     pub fn metadata_bytes(&self) -> usize {
-        self.shared.tables.bytes()
+        self.shared.tables.bytes() + self.shared.copies.hybrid().map_or(0, Hybrid::memory_bytes)
+    }
+
+    /// Bytes of the disk that the hybrid cache has; 0 while it is closed.
+    #[must_use]
+    pub fn hybrid_bytes(&self) -> u64 {
+        self.shared.copies.hybrid().map_or(0, Hybrid::open_bytes)
+    }
+
+    /// Number of reads that the hybrid cache answered instead of the store.
+    #[must_use]
+    pub fn hybrid_hits(&self) -> u64 {
+        self.shared.copies.hybrid().map_or(0, Hybrid::hits)
     }
 
     /// Bytes of the tables that are copied to the disk.
@@ -340,6 +370,9 @@ impl Snapshots {
         self.shared.tasks.close();
         if tokio::time::timeout(CLOSE_DEADLINE, self.shared.tasks.wait()).await.is_err() {
             tracing::warn!("snapshot tasks did not end within {CLOSE_DEADLINE:?}");
+        }
+        if let Some(hybrid) = self.shared.copies.hybrid() {
+            hybrid.close().await;
         }
     }
 }

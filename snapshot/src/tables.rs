@@ -20,6 +20,7 @@ use std::{
 use bytes::Bytes;
 use foyer_common::code::Code;
 use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::path::Path;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slatedb::{
@@ -27,7 +28,7 @@ use slatedb::{
     FilterQuery, MergeOperator as _, RowEntry, SstFile, SstIndex, SstReader, ValueDeletable,
     VersionedManifest,
     db_cache::{CachedEntry, CachedKey},
-    manifest::{SsTableId, SsTableView},
+    manifest::{SsTableHandle, SsTableId, SsTableView},
 };
 use tako_budget::{Share, Stage};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
@@ -35,7 +36,6 @@ use tokio::sync::OnceCell;
 
 use crate::{
     SnapshotError,
-    copies::TableFile,
     merge::RecordMerge,
     pinned::Pinned,
     snapshots::{Shared, bounded},
@@ -66,6 +66,9 @@ pub(crate) struct KnownTables {
 struct Table {
     /// The name of its local copy.
     name: String,
+    location: Path,
+    /// True if [`block`] knows its format.
+    is_plain: bool,
     file: SstFile,
     guide: OnceCell<Guide>,
 }
@@ -161,7 +164,10 @@ impl Tables {
             }
             let home = homes.get(&view.sst.id).copied().unwrap_or(own.as_ref());
             let file = reader(home).open_with_handle(view.sst.clone()).ok()?;
-            Some(Arc::new(Table { name: file.id().to_string(), file, guide: OnceCell::new() }))
+            let name = file.id().to_string();
+            let location = Path::from(home).join("compacted").join(format!("{name}.sst"));
+            let is_plain = format_of(&view.sst) == Some(block::FORMAT);
+            Some(Arc::new(Table { name, location, is_plain, file, guide: OnceCell::new() }))
         };
         let newest = manifest.l0().iter().map(|view| Some(vec![table(view)?]));
         let runs =
@@ -207,7 +213,7 @@ impl Tables {
                 continue;
             }
             for block in guide.blocks_of(key) {
-                let (copy, range) = table.on_disk(shared, guide, block)?;
+                let (copy, range) = (shared.copies.file(&table.name)?, table.place(guide, block)?);
                 if AT_ONCE_BYTES_MAX < range.end - range.start {
                     return None;
                 }
@@ -299,6 +305,11 @@ async fn forget(shared: Arc<Shared>, gone: Vec<Arc<Table>>) {
             shared.cache.remove(&CachedKey::from((id, offset))).await;
         }
     }
+}
+
+/// The version of a table's format. SlateDB shows it only to serde.
+fn format_of(table: &SsTableHandle) -> Option<u64> {
+    serde_json::to_value(table).ok()?.get("format_version")?.as_u64()
 }
 
 /// The tables of a level whose key range contains `key`. Neighbouring tables may share a key.
@@ -420,8 +431,8 @@ impl Table {
         Ok(values)
     }
 
-    /// The key's values in one block of the local copy; `None` if that cannot answer. The block does not enter
-    /// the cache: the system keeps it in memory, and the caller keeps the record.
+    /// The key's values in one block of the local copy or the hybrid cache; `None` if these cannot answer. The
+    /// block does not enter the block cache: the system keeps it in memory, and the caller keeps the record.
     async fn values_on_disk(
         &self,
         shared: &Shared,
@@ -429,11 +440,11 @@ impl Table {
         block: usize,
         key: &[u8],
     ) -> Option<(Vec<ValueDeletable>, Share)> {
-        let (copy, range) = self.on_disk(shared, guide, block)?;
+        let range = self.place(guide, block).filter(|_| shared.copies.are_made())?;
         let (budget, codec) = (&shared.options.budget, self.file.info().compression_codec);
         let mut share = shared.share_for_block(range.end - range.start).await;
         loop {
-            let stored = copy.read(range.clone()).await.ok()?;
+            let stored = shared.copies.read(&self.name, &self.location, range.clone()).await?.bytes;
             let bytes = stored.len() + block::unpacked_bytes(&stored, codec);
             if budget.try_grow(&mut share, bytes) {
                 return Some((block::values(&stored, codec, key)?, share));
@@ -455,15 +466,10 @@ impl Table {
         Ok((self.file.read_block(block).await?, share))
     }
 
-    /// The local copy, and the place of a block in it.
-    fn on_disk(
-        &self,
-        shared: &Shared,
-        guide: &Guide,
-        block: usize,
-    ) -> Option<(Arc<TableFile>, Range<u64>)> {
-        let copy = shared.copies.file(&self.name).filter(|copy| copy.format == block::FORMAT)?;
-        Some((copy, guide.index.get(block)?.0..self.block_begin(guide, block + 1)))
+    /// The place of a block in the table; `None` if only SlateDB can decode it.
+    fn place(&self, guide: &Guide, block: usize) -> Option<Range<u64>> {
+        let begin = guide.index.get(block).filter(|_| self.is_plain)?.0;
+        Some(begin..self.block_begin(guide, block + 1))
     }
 
     /// The offset of a block. After the last block, the offset at which that one ends.

@@ -61,12 +61,13 @@ impl World {
     }
 
     fn settings(&self) -> StoreSettings {
+        let (access_key_id, secret_access_key) = self.server.keys();
         StoreSettings {
             url: self.url.clone(),
             endpoint: Some(self.server.endpoint.clone()),
             region: Some("us-east-1".to_owned()),
-            access_key_id: Some(self.server.access_key_id.clone()),
-            secret_access_key: Some(self.server.secret_access_key.clone()),
+            access_key_id,
+            secret_access_key,
             path_style: Some(true),
             allow_http: Some(true),
         }
@@ -160,7 +161,7 @@ async fn a_real_s3_server_passes_six_hundred_probes() {
 async fn what_cannot_be_used_is_told_from_what_is_away() {
     let Some(world) = World::new("errors") else { return };
     let mut nowhere = world.settings();
-    nowhere.url = format!("s3://{BUCKET}-that-is-not-there/x");
+    nowhere.url = format!("{}://{BUCKET}-that-is-not-there/x", world.server.scheme);
     let error = Store::open(&nowhere).expect("settings").probe().await.expect_err("no bucket");
     assert!(matches!(error, StoreError::Io { .. }), "{error:?}");
 

@@ -5,6 +5,7 @@
 //! Answers are compared with the stored values byte by byte. Each round measures all servers, so a slow
 //! spell of the machine affects all of them. Ratios are calculated within a round.
 
+mod etcd;
 mod protocol;
 
 use std::{
@@ -26,7 +27,8 @@ struct Args {
     /// Kind of request
     what: What,
     /// [NAME=][PROTOCOL://]HOST:PORT, with the protocol memcached (the default), redis, etcd or http
-    /// (Tako's own); the first server is compared with each of the others
+    /// (Tako's own); further ,HOST:PORT share the connections. The first server is compared with each of the
+    /// others
     #[arg(required = true)]
     servers: Vec<Server>,
     #[arg(long, default_value_t = 64)]
@@ -48,6 +50,9 @@ struct Args {
     /// Pick keys by Zipf's law: the second key half as often as the first, the third a third as often
     #[arg(long, requires = "all_keys")]
     zipf: bool,
+    /// Request only every Nth key
+    #[arg(long, default_value_t = 1, conflicts_with = "zipf")]
+    every: usize,
     /// The servers still have the keys of an earlier run
     #[arg(long)]
     filled: bool,
@@ -56,6 +61,9 @@ struct Args {
     seconds: f64,
     #[arg(long, default_value_t = 3)]
     rounds: usize,
+    /// True if every value is 0.
+    #[arg(skip)]
+    counts: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -66,7 +74,11 @@ enum What {
     Set,
     /// Delete a key and set it again; both together count as one request
     Delete,
-    /// List the 50 keys after a key; the servers must speak HTTP, or be loadtest/rocksdb.cc
+    /// Replace the client's own key on condition of its version; the servers must speak HTTP, or be etcd
+    Swap,
+    /// Add one to a counter, in memcached's protocol; there are as many counters as keys
+    Incr,
+    /// List the 50 keys after a key; the servers must speak HTTP, or be etcd or loadtest/rocksdb.cc
     Scan,
     /// Set every key once, and measure nothing
     SetAll,
@@ -80,7 +92,7 @@ enum What {
 struct Server {
     name: String,
     protocol: Protocol,
-    address: String,
+    addresses: Vec<String>,
 }
 
 impl FromStr for Server {
@@ -91,7 +103,7 @@ impl FromStr for Server {
         let (protocol, address) = whole.split_once("://").unwrap_or(("memcached", whole));
         let protocol = <Protocol as ValueEnum>::from_str(protocol, false)?;
         let name = name.unwrap_or(whole).to_owned();
-        Ok(Self { name, protocol, address: address.to_owned() })
+        Ok(Self { name, protocol, addresses: address.split(',').map(str::to_owned).collect() })
     }
 }
 
@@ -135,12 +147,14 @@ fn turn(args: &Args, protocol: Protocol, client: usize, first: usize) -> protoco
 
 /// Adds the request for one key.
 fn add(turn: &mut protocol::Turn, args: &Args, protocol: Protocol, number: usize) {
-    let (key, value) = (key(number), || value(number, args.value_bytes));
+    let key = key(number);
+    let value = || if args.counts { "0".to_owned() } else { value(number, args.value_bytes) };
     match args.what {
         What::Get | What::GetAll => protocol.get(turn, &key, &value()),
         What::DeleteAll => protocol.delete(turn, &key),
         What::Miss => protocol.miss(turn, &format!("{key}-not")),
-        What::Set | What::SetAll => protocol.set(turn, &key, &value()),
+        What::Set | What::SetAll | What::Swap => protocol.set(turn, &key, &value()),
+        What::Incr => turn.incr(&key),
         What::Delete => {
             protocol.delete(turn, &key);
             protocol.set(turn, &key, &value());
@@ -158,7 +172,7 @@ impl Args {
         // A prime spreads the ranks, so that frequent keys are not neighbours in a table.
         const SPREAD: usize = 2_654_435_761;
         if !self.zipf {
-            return random % self.keys;
+            return random % self.keys / self.every * self.every;
         }
         let share = (random & 0xffff_ffff) as f64 / 2f64.powi(32);
         let rank = (self.keys as f64 + 1.0).powf(share) as usize - 1;
@@ -185,10 +199,11 @@ async fn each_key(args: &Args, server: &Server) -> anyhow::Result<()> {
     const CLIENTS: usize = 16;
     const AT_ONCE: usize = 64;
     let mut clients = JoinSet::new();
-    for client in 0..CLIENTS {
-        let mut connection = Client::connect(&server.address).await?;
+    let connections = Client::all(server.protocol, &server.addresses, CLIENTS).await?;
+    for (client, mut connection) in connections.into_iter().enumerate() {
         let (protocol, args) = (server.protocol, args.clone());
-        let mut numbers = (args.skip + client..args.keys).step_by(CLIENTS).peekable();
+        let mut numbers =
+            (args.skip..args.keys).step_by(args.every).skip(client).step_by(CLIENTS).peekable();
         clients.spawn(async move {
             while numbers.peek().is_some() {
                 let mut turn = protocol::Turn::default();
@@ -214,10 +229,11 @@ async fn load(args: &Args, server: &Server) -> anyhow::Result<(f64, Histogram<u6
     let mut clients = JoinSet::new();
     let shared = Arc::new(args.clone());
     let mut prepared = Vec::new();
-    for client in 0..args.connections {
+    let connections = Client::all(server.protocol, &server.addresses, args.connections).await?;
+    for (client, connection) in connections.into_iter().enumerate() {
         let turn = |n: usize| turn(args, server.protocol, client, client * 1_000_003 + n * 104_729);
         let turns: Vec<_> = (0..64).map(turn).collect();
-        prepared.push((client, turns, Client::connect(&server.address).await?));
+        prepared.push((client, turns, connection));
     }
     let began = Instant::now();
     let until = began + Duration::try_from_secs_f64(args.seconds).context("--seconds")?;
@@ -227,12 +243,17 @@ async fn load(args: &Args, server: &Server) -> anyhow::Result<(f64, Histogram<u6
         let seed = RandomState::new().hash_one(client);
         clients.spawn(async move {
             let mut took = Histogram::<u64>::new_with_bounds(1, MICROS_MAX, 3)?;
-            let mut at = 0;
+            let (mut at, mut version) = (0, None);
+            let own = (key(client), value(client, args.value_bytes));
             while Instant::now() < until {
                 let new =
                     args.all_keys.then(|| self::turn(&args, protocol, client, scattered(seed, at)));
                 let sent = Instant::now();
-                connection.exchange(new.as_ref().unwrap_or(&turns[at % turns.len()])).await?;
+                if args.what == What::Swap {
+                    version = Some(connection.swap(&own.0, &own.1, version.as_deref()).await?);
+                } else {
+                    connection.exchange(new.as_ref().unwrap_or(&turns[at % turns.len()])).await?;
+                }
                 took.saturating_record(u64::try_from(sent.elapsed().as_micros())?);
                 at += 1;
             }
@@ -268,15 +289,20 @@ fn median(figures: &[f64]) -> f64 {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    if args.rounds == 0 || args.keys == 0 || args.depth == 0 || args.connections == 0 {
-        bail!("--rounds, --keys, --depth and --connections must be above 0");
+    if [args.rounds, args.keys, args.every, args.depth, args.connections].contains(&0) {
+        bail!("--rounds, --keys, --every, --depth and --connections must be above 0");
     }
     if args.what == What::Delete && args.keys < args.connections * args.depth {
         bail!("for deletes, set --keys to at least --connections times --depth");
     }
-    let scans = |server: &Server| matches!(server.protocol, Protocol::Http | Protocol::Memcached);
-    if args.what == What::Scan && !args.servers.iter().all(scans) {
-        bail!("scans work only over HTTP, and with rocksdb.cc");
+    let can = |server: &Server| match args.what {
+        What::Scan => server.protocol != Protocol::Redis,
+        What::Swap => matches!(server.protocol, Protocol::Http | Protocol::Etcd) && args.depth == 1,
+        What::Incr => server.protocol == Protocol::Memcached,
+        _ => true,
+    };
+    if let Some(server) = args.servers.iter().find(|server| !can(server)) {
+        bail!("this load does not work with {} and these options; see --help", server.name);
     }
     if matches!(args.what, What::SetAll | What::GetAll | What::DeleteAll) {
         for server in &args.servers {
@@ -285,9 +311,12 @@ async fn main() -> anyhow::Result<()> {
         return Ok(());
     }
     for server in args.servers.iter().filter(|_| !args.filled) {
-        each_key(&Args { what: What::SetAll, ..args.clone() }, server)
-            .await
-            .with_context(|| format!("filling {}", server.name))?;
+        each_key(
+            &Args { what: What::SetAll, counts: args.what == What::Incr, ..args.clone() },
+            server,
+        )
+        .await
+        .with_context(|| format!("filling {}", server.name))?;
     }
     let mut all: Vec<Rounds> = args.servers.iter().map(|_| Rounds::default()).collect();
     for round in 1..=args.rounds {

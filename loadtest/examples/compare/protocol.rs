@@ -1,18 +1,18 @@
 //! Requests in each protocol, their expected answers, and a connection that exchanges them.
 //!
 //! Answers in memcached's text protocol and in Redis's protocol (RESP 2) are known to the last byte. Over
-//! HTTP the heads vary, so only the status and the body are checked. etcd's own protocol, gRPC, would need
-//! a library. So requests use the JSON gateway on etcd's client port, and the figures include that gateway.
+//! HTTP the heads vary, so only the status and the body are checked. etcd: `etcd.rs`.
 
 use std::ops::Range;
 
 use anyhow::{Context as _, bail, ensure};
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 use clap::ValueEnum;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
 };
+
+use crate::etcd::{Call, Etcd};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Protocol {
@@ -28,6 +28,8 @@ pub(crate) enum Protocol {
 pub(crate) struct Turn {
     send: Vec<u8>,
     answers: Vec<Answer>,
+    /// Those for etcd.
+    calls: Vec<Call>,
 }
 
 #[derive(Debug)]
@@ -36,8 +38,10 @@ enum Answer {
     Bytes(Vec<u8>),
     /// A success over HTTP with exactly this body.
     Body(Vec<u8>),
-    /// A success over HTTP whose body contains these bytes.
-    Within(Vec<u8>),
+    /// A line with a number.
+    Number,
+    /// Any success over HTTP.
+    Success,
     /// Status 404 over HTTP.
     NotFound,
     /// A listing over HTTP with exactly these keys.
@@ -55,11 +59,7 @@ impl Protocol {
                 let answer = format!("${}\r\n{value}\r\n", value.len());
                 (resp(&["GET", key]), Answer::Bytes(answer.into()))
             }
-            Self::Etcd => {
-                let body = format!("{{\"key\":\"{}\"}}", BASE64_STANDARD.encode(key));
-                let found = format!("\"value\":\"{}\"", BASE64_STANDARD.encode(value));
-                (post("/v3/kv/range", &body), Answer::Within(found.into()))
-            }
+            Self::Etcd => return turn.calls.push(Call::Get(key.into(), Some(value.into()))),
             Self::Http => {
                 let send = format!("GET /values/{key} HTTP/1.1\r\nhost: compare\r\n\r\n");
                 (send, Answer::Body(value.into()))
@@ -73,10 +73,7 @@ impl Protocol {
         let (send, answer) = match self {
             Self::Memcached => (format!("get {key}\r\n"), Answer::Bytes(b"END\r\n".into())),
             Self::Redis => (resp(&["GET", key]), Answer::Bytes(b"$-1\r\n".into())),
-            Self::Etcd => {
-                let body = format!("{{\"key\":\"{}\"}}", BASE64_STANDARD.encode(key));
-                (post("/v3/kv/range", &body), Answer::Within(b"\"revision\"".into()))
-            }
+            Self::Etcd => return turn.calls.push(Call::Get(key.into(), None)),
             Self::Http => {
                 let send = format!("GET /values/{key} HTTP/1.1\r\nhost: compare\r\n\r\n");
                 (send, Answer::NotFound)
@@ -92,17 +89,13 @@ impl Protocol {
                 (send, Answer::Bytes(b"STORED\r\n".into()))
             }
             Self::Redis => (resp(&["SET", key, value]), Answer::Bytes(b"+OK\r\n".into())),
-            Self::Etcd => {
-                let (key, value) = (BASE64_STANDARD.encode(key), BASE64_STANDARD.encode(value));
-                let body = format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}");
-                (post("/v3/kv/put", &body), Answer::Within(b"\"revision\"".into()))
-            }
+            Self::Etcd => return turn.calls.push(Call::Put(key.into(), value.into())),
             Self::Http => {
                 let bytes = value.len();
                 let send = format!(
                     "PUT /values/{key} HTTP/1.1\r\nhost: compare\r\ncontent-length: {bytes}\r\n\r\n{value}"
                 );
-                (send, Answer::Within(Vec::new()))
+                (send, Answer::Success)
             }
         };
         turn.add(&send, answer);
@@ -117,6 +110,7 @@ impl Protocol {
                 let send = format!("GET /values/?{query} HTTP/1.1\r\nhost: compare\r\n\r\n");
                 (send, Answer::Keys(keys))
             }
+            Self::Etcd => return turn.calls.push(Call::Scan(after.into(), keys)),
             // memcached has no such command; only `rocksdb.cc` understands it.
             _ => {
                 let rows: String = keys.iter().map(|key| format!("{key} {bytes}\r\n")).collect();
@@ -131,13 +125,10 @@ impl Protocol {
         let (send, answer) = match self {
             Self::Memcached => (format!("delete {key}\r\n"), Answer::Bytes(b"DELETED\r\n".into())),
             Self::Redis => (resp(&["DEL", key]), Answer::Bytes(b":1\r\n".into())),
-            Self::Etcd => {
-                let body = format!("{{\"key\":\"{}\"}}", BASE64_STANDARD.encode(key));
-                (post("/v3/kv/deleterange", &body), Answer::Within(b"\"deleted\":\"1\"".into()))
-            }
+            Self::Etcd => return turn.calls.push(Call::Delete(key.into())),
             Self::Http => {
                 let send = format!("DELETE /values/{key} HTTP/1.1\r\nhost: compare\r\n\r\n");
-                (send, Answer::Within(Vec::new()))
+                (send, Answer::Success)
             }
         };
         turn.add(&send, answer);
@@ -150,12 +141,12 @@ fn resp(words: &[&str]) -> String {
     format!("*{}\r\n{}", words.len(), words.collect::<String>())
 }
 
-fn post(path: &str, body: &str) -> String {
-    let bytes = body.len();
-    format!("POST {path} HTTP/1.1\r\nhost: compare\r\ncontent-length: {bytes}\r\n\r\n{body}")
-}
-
 impl Turn {
+    /// Adds one to a number, in memcached's protocol.
+    pub(crate) fn incr(&mut self, key: &str) {
+        self.add(&format!("incr {key} 1\r\n"), Answer::Number);
+    }
+
     fn add(&mut self, send: &str, answer: Answer) {
         self.send.extend_from_slice(send.as_bytes());
         match (self.answers.last_mut(), answer) {
@@ -166,22 +157,91 @@ impl Turn {
     }
 }
 
-/// One connection.
-pub(crate) struct Client {
+/// One client of a server.
+pub(crate) enum Client {
+    Text(Connection),
+    Etcd(Etcd),
+}
+
+impl Client {
+    /// Connects `count` clients, evenly to all addresses.
+    pub(crate) async fn all(
+        protocol: Protocol,
+        addresses: &[String],
+        count: usize,
+    ) -> anyhow::Result<Vec<Self>> {
+        let mut all = Vec::new();
+        for (n, address) in addresses.iter().cycle().take(count).enumerate() {
+            all.push(match all.get(n % addresses.len()) {
+                Some(Self::Etcd(shared)) => Self::Etcd(shared.clone()),
+                _ if protocol == Protocol::Etcd => Self::Etcd(Etcd::connect(address).await?),
+                _ => Self::Text(Connection::connect(address).await?),
+            });
+        }
+        Ok(all)
+    }
+
+    /// Sends the requests of a turn and checks all answers.
+    pub(crate) async fn exchange(&mut self, turn: &Turn) -> anyhow::Result<()> {
+        match self {
+            Self::Text(connection) => connection.exchange(turn).await,
+            Self::Etcd(etcd) => {
+                for call in &turn.calls {
+                    etcd.check(call).await?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Writes a value if the key has this version, over HTTP or to etcd. Returns the new version.
+    pub(crate) async fn swap(
+        &mut self,
+        key: &str,
+        value: &str,
+        version: Option<&str>,
+    ) -> anyhow::Result<String> {
+        match self {
+            Self::Text(connection) => connection.swap(key, value, version).await,
+            Self::Etcd(etcd) => {
+                Ok(etcd.put(key, value, version.map(str::parse).transpose()?).await?.to_string())
+            }
+        }
+    }
+}
+
+/// A connection in one of the protocols of text.
+pub(crate) struct Connection {
     stream: TcpStream,
     /// Received bytes that have not been checked yet.
     room: Vec<u8>,
 }
 
-impl Client {
-    pub(crate) async fn connect(address: &str) -> anyhow::Result<Self> {
+impl Connection {
+    async fn connect(address: &str) -> anyhow::Result<Self> {
         let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, room: Vec::new() })
     }
 
-    /// Sends the requests of a turn and checks all answers.
-    pub(crate) async fn exchange(&mut self, turn: &Turn) -> anyhow::Result<()> {
+    async fn swap(&mut self, key: &str, value: &str, etag: Option<&str>) -> anyhow::Result<String> {
+        let condition = etag.map(|etag| format!("if-match: {etag}\r\n")).unwrap_or_default();
+        let bytes = value.len();
+        let send = format!(
+            "PUT /values/{key} HTTP/1.1\r\nhost: compare\r\n{condition}content-length: {bytes}\r\n\r\n{value}"
+        );
+        self.stream.write_all(send.as_bytes()).await?;
+        let (head, whole) = self.http(200..300).await?;
+        let mut lines =
+            std::str::from_utf8(&self.room[..head])?.lines().filter_map(|it| it.split_once(": "));
+        let (_, etag) =
+            lines.find(|(name, _)| name.eq_ignore_ascii_case("etag")).context("no ETag")?;
+        let etag = etag.to_owned();
+        self.drop_front(whole);
+        Ok(etag)
+    }
+
+    async fn exchange(&mut self, turn: &Turn) -> anyhow::Result<()> {
         self.stream.write_all(&turn.send).await?;
         for answer in &turn.answers {
             let right = match answer {
@@ -209,12 +269,16 @@ impl Client {
                     };
                     keys == *expected && self.drop_front(whole)
                 }
-                Answer::Within(expected) => {
-                    let (head, whole) = self.http(200..300).await?;
-                    let within = expected.is_empty()
-                        || self.room[head..whole].windows(expected.len()).any(|it| it == *expected);
-                    within && self.drop_front(whole)
+                Answer::Success => {
+                    let (_, whole) = self.http(200..300).await?;
+                    self.drop_front(whole)
                 }
+                Answer::Number => loop {
+                    if let Some(end) = self.room.iter().position(|byte| *byte == b'\n') {
+                        break self.room[0].is_ascii_digit() && self.drop_front(end + 1);
+                    }
+                    self.receive().await?;
+                },
             };
             ensure!(
                 right,

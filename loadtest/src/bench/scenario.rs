@@ -416,7 +416,7 @@ events:
             names.push(path.file_stem().expect("a name").to_string_lossy().into_owned());
         }
         names.sort();
-        let all = "healing migration neighbours node-loss ramp scaling soak spike steady store-hangs store-outage ycsb";
+        let all = "healing large-values migration neighbours node-loss ramp scaling soak spike steady store-hangs store-outage ycsb";
         assert_eq!(names.join(" "), all);
     }
 }

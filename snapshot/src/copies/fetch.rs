@@ -24,7 +24,7 @@ use super::{
 };
 
 /// Time between two checks of which copies are in use.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// An unused copy is deleted after this many checks. By then, a starting node has opened its partitions, and
 /// any new step or compaction was announced.
 const UNUSED_MAX: u32 = 6;
@@ -127,7 +127,7 @@ impl Copies {
         let mut in_use = HashSet::new();
         self.in_use.lock().retain(|state| {
             let state = Weak::upgrade(state);
-            in_use.extend(state.iter().flat_map(|tables| tables.iter().cloned()));
+            in_use.extend(state.iter().flat_map(|state| state.tables.iter().cloned()));
             state.is_some()
         });
         self.asked.lock().retain(|table, reads| {

@@ -15,15 +15,13 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use object_store::PutPayload;
 
-use super::path_of;
+use super::{UNSYNCED_BYTES_MAX, path_of};
 
 /// An open file, which can be read even after it was deleted.
 #[derive(Debug)]
 pub(crate) struct TableFile {
     file: File,
     pub(super) bytes: u64,
-    /// Version of its format, from its last two bytes; 0 if it is shorter.
-    pub(crate) format: u16,
     /// Number of recent reads; see [`Self::cool`].
     pub(super) reads: AtomicU32,
     /// Number of consecutive checks in which no open state had this table.
@@ -37,12 +35,7 @@ impl TableFile {
         #[cfg(target_os = "linux")]
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Random)?;
         let bytes = file.metadata()?.len();
-        let mut last = [0; 2];
-        if let Some(at) = bytes.checked_sub(2) {
-            file.read_exact_at(&mut last, at)?;
-        }
-        let format = u16::from_be_bytes(last);
-        Ok(Self { file, bytes, format, reads: AtomicU32::new(0), unused: AtomicU32::new(0) })
+        Ok(Self { file, bytes, reads: AtomicU32::new(0), unused: AtomicU32::new(0) })
     }
 
     /// Reads per byte of the table.
@@ -102,8 +95,8 @@ impl TableFile {
 /// A copy that is being written. It has a temporary name until it is complete, so that no incomplete copy is
 /// read.
 ///
-/// Nothing is synced. If a power failure damages a copy, its checksums show it, and the table is fetched
-/// again.
+/// Its name is not synced. If a power failure damages a copy, its checksums show it, and the table is
+/// fetched again.
 #[derive(Debug)]
 pub(super) struct Part {
     file: File,
@@ -120,12 +113,13 @@ impl Part {
     }
 
     /// Writes a payload from byte `at` on.
-    pub(super) fn write(&self, payload: &PutPayload, mut at: u64) -> io::Result<()> {
-        for bytes in payload {
-            self.file.write_all_at(bytes, at)?;
-            at += bytes.len() as u64;
-        }
-        Ok(())
+    pub(super) fn write(&self, payload: &PutPayload, at: u64) -> io::Result<()> {
+        write_in_pieces(
+            payload,
+            at,
+            |bytes, at| self.file.write_all_at(bytes, at),
+            || self.file.sync_data(),
+        )
     }
 
     /// Gives the complete copy its final name and opens it.
@@ -133,6 +127,26 @@ impl Part {
         std::fs::rename(&self.path, &self.whole)?;
         TableFile::open(&self.whole)
     }
+}
+
+/// Writes a payload, and syncs after every [`UNSYNCED_BYTES_MAX`] and at its end.
+pub(super) fn write_in_pieces(
+    payload: &PutPayload,
+    mut at: u64,
+    write: impl Fn(&[u8], u64) -> io::Result<()>,
+    sync: impl Fn() -> io::Result<()>,
+) -> io::Result<()> {
+    let mut unsynced = 0;
+    for piece in payload.iter().flat_map(|bytes| bytes.chunks(UNSYNCED_BYTES_MAX)) {
+        if UNSYNCED_BYTES_MAX < unsynced + piece.len() {
+            sync()?;
+            unsynced = 0;
+        }
+        write(piece, at)?;
+        at += piece.len() as u64;
+        unsynced += piece.len();
+    }
+    sync()
 }
 
 impl Drop for Part {

@@ -5,6 +5,7 @@ use std::{path::Path, sync::atomic::Ordering};
 use rustix::process::{Resource, getrlimit};
 
 use super::{Copies, Place, file::TableFile};
+use crate::hybrid::Hybrid;
 
 /// Bytes of the disk that copies leave free for the journal.
 pub(super) const FREE_BYTES_MIN: u64 = 64 << 20;
@@ -22,28 +23,47 @@ fn free_bytes(folder: &Path) -> std::io::Result<u64> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+/// True if a table of `bytes` that was read `reads` times is much hotter than a copy, and not just by chance.
+fn is_hotter(reads: u32, bytes: u64, copy: &TableFile) -> bool {
+    // A count of random events varies by its square root. Twice that is seldom exceeded.
+    let (own, other) = (f64::from(reads), f64::from(copy.reads.load(Ordering::Relaxed)) + 1.0);
+    let (least, most) = (own - 2.0 * own.sqrt(), other + 2.0 * other.sqrt());
+    HOTTER_BY * most * (bytes as f64) < least * copy.bytes as f64
+}
+
 impl Copies {
     /// Bytes that all copies may take now.
-    ///
-    /// Without a configured limit, copies leave as many bytes free as they take. So nodes that share a file
-    /// system get equal parts without knowing of each other.
     pub(super) fn bytes_max(&self) -> u64 {
+        self.room().saturating_sub(self.promised.load(Ordering::Relaxed).max(self.hybrid_bytes()))
+    }
+
+    fn hybrid_bytes(&self) -> u64 {
+        self.hybrid().map_or(0, Hybrid::disk_bytes)
+    }
+
+    /// Bytes that the copies and the hybrid cache may take together.
+    ///
+    /// Without a configured limit, they leave as many bytes free as they take. So nodes that share a file
+    /// system get equal parts without knowing of each other.
+    pub(super) fn room(&self) -> u64 {
         let Place::Folder(folder, bytes_max) = &self.place else { return u64::MAX };
         // The folder may have been deleted, so create it again.
         let free = free_bytes(folder)
             .or_else(|_| std::fs::create_dir_all(folder).and_then(|()| free_bytes(folder)));
-        let room = self.bytes().saturating_add(free.unwrap_or(0));
+        let room = (self.bytes() + self.hybrid_bytes()).saturating_add(free.unwrap_or(0));
         room.saturating_sub(FREE_BYTES_MIN).min(bytes_max.unwrap_or(room / 2))
     }
 
-    /// Makes room for a table of `bytes` that was read `reads` times, by deleting copies that are read less.
-    /// Deletes nothing and returns `false` if that does not free enough.
+    /// Makes room for a table of `bytes` that was read `reads` times, by deleting copies that are unused or
+    /// read far less. Deletes nothing and returns `false` if that does not free enough.
     pub(super) fn make_room(&self, bytes: u64, reads: u32) -> bool {
         let bytes_max = self.bytes_max();
         let lacking = self.bytes().saturating_add(bytes).saturating_sub(bytes_max);
         let lacking = if self.is_full() { lacking.max(1) } else { lacking };
-        let heat = f64::from(reads) / bytes.max(1) as f64;
-        bytes <= bytes_max && self.let_go(lacking, |other| other == 0.0 || other * HOTTER_BY < heat)
+        let gives_way = |copy: &TableFile| {
+            0 < copy.unused.load(Ordering::Relaxed) || is_hotter(reads, bytes, copy)
+        };
+        bytes <= bytes_max && self.let_go(lacking, gives_way)
     }
 
     /// Deletes the least-read copies while all copies together take more than they may.
@@ -58,19 +78,19 @@ impl Copies {
 
     /// Deletes copies until `lacking` bytes are free, the least-read first. Deletes nothing if `gives_way`
     /// allows too few.
-    fn let_go(&self, mut lacking: u64, gives_way: impl Fn(f64) -> bool) -> bool {
+    fn let_go(&self, mut lacking: u64, gives_way: impl Fn(&TableFile) -> bool) -> bool {
         if lacking == 0 {
             return true;
         }
         let heat = |file: &TableFile| match file.unused.load(Ordering::Relaxed) {
             0 => file.heat(),
-            _ => 0.0,
+            _ => -1.0,
         };
         let files = self.files.read();
         let mut colder: Vec<_> = files
             .iter()
+            .filter(|(_, file)| gives_way(file))
             .map(|(table, file)| (heat(file), file.bytes, table))
-            .filter(|(heat, ..)| gives_way(*heat))
             .collect();
         colder.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
         let mut going = Vec::new();

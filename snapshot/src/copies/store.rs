@@ -1,9 +1,8 @@
-//! An object store that reads tables from their local copies, if there are any.
+//! An object store that reads tables from their local copies or the hybrid cache, if these have them.
 
 use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use futures::{StreamExt as _, stream::BoxStream};
 use object_store::{
     CopyOptions, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
@@ -13,6 +12,7 @@ use object_store::{
 use slatedb::object_store_tag::{ObjectStoreCallTag, TableStoreKind};
 
 use super::Copies;
+use crate::hybrid::Found;
 
 #[derive(Debug)]
 pub(super) struct LocalFirst {
@@ -26,25 +26,31 @@ impl LocalFirst {
     }
 
     async fn read(&self, location: &Path, table: &str, options: &GetOptions) -> Option<GetResult> {
-        let file = self.copies.file(table)?;
         let range = match &options.range {
-            // SlateDB panics if it gets fewer bytes than it expects.
-            Some(GetRange::Bounded(range)) if file.bytes < range.end => return None,
-            Some(range) => range.as_range(file.bytes).ok()?,
-            None => 0..file.bytes,
+            Some(GetRange::Bounded(range)) => range.clone(),
+            Some(range) => range.as_range(self.copies.file(table)?.bytes).ok()?,
+            None => 0..self.copies.file(table)?.bytes,
         };
-        match file.read(range.clone()).await {
-            Ok(bytes) => Some(result(location, file.bytes, range, bytes)),
-            Err(error) => {
-                self.copies.remove(table);
-                self.copies.refused(&error);
-                None
-            }
+        let found = self.copies.read(table, location, range.clone()).await?;
+        Some(result(location, range, found))
+    }
+
+    /// Passes the store's answer on, and adds it to the hybrid cache if that takes it.
+    async fn keep(&self, location: &Path, table: &str, answer: GetResult) -> Result<GetResult> {
+        let Some(hybrid) = self.copies.hybrid().filter(|hybrid| hybrid.takes(&answer.range)) else {
+            return Ok(answer);
+        };
+        let (range, table_bytes) = (answer.range.clone(), answer.meta.size);
+        let found = Found { bytes: answer.bytes().await?, table_bytes };
+        if found.bytes.len() as u64 == range.end - range.start {
+            hybrid.keep(table, range.start, &found).await;
         }
+        Ok(result(location, range, found))
     }
 }
 
-fn result(location: &Path, size: u64, range: Range<u64>, bytes: Bytes) -> GetResult {
+fn result(location: &Path, range: Range<u64>, found: Found) -> GetResult {
+    let Found { bytes, table_bytes: size } = found;
     GetResult {
         payload: GetResultPayload::Stream(futures::stream::iter([Ok(bytes)]).boxed()),
         meta: ObjectMeta {
@@ -107,7 +113,8 @@ impl ObjectStore for LocalFirst {
         };
         let tag = ObjectStoreCallTag::from_extensions(&options.extensions);
         if tag.as_ref().is_some_and(|tag| tag.retry.is_some()) {
-            // SlateDB repeats a read after a wrong checksum, so the copy is damaged.
+            // SlateDB repeats a read after a wrong checksum, so the copy is damaged. In the hybrid cache, the
+            // new answer replaces the old one.
             self.copies.remove(table);
         } else if let Some(found) = self.read(location, table, &options).await {
             return Ok(found);
@@ -120,7 +127,7 @@ impl ObjectStore for LocalFirst {
         if tag.is_none_or(|tag| tag.kind != TableStoreKind::Compactor) {
             self.copies.was_asked(table, location, answer.meta.size);
         }
-        Ok(answer)
+        self.keep(location, table, answer).await
     }
 
     fn delete_stream(

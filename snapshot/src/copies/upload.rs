@@ -4,7 +4,7 @@ use std::{fmt, io, sync::Arc};
 
 use async_trait::async_trait;
 use object_store::{MultipartUpload, PutPayload, PutResult, Result, UploadPart};
-use tokio::task::JoinHandle;
+use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{Copies, file::Part};
 
@@ -33,9 +33,10 @@ impl CopiedUpload {
         for written in self.writing.drain(..) {
             written.await.map_err(io::Error::other)??;
         }
-        self.copies.add(&self.table, self.part.finish()?);
         // The size is known only now, so make room afterwards.
-        self.copies.shrink();
+        if self.copies.make_room(self.bytes, 0) {
+            self.copies.add(&self.table, self.part.finish()?);
+        }
         Ok(())
     }
 }
@@ -51,8 +52,14 @@ impl MultipartUpload for CopiedUpload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
         let (part, payload, at) = (self.part.clone(), data.clone(), self.bytes);
         self.bytes += data.content_length() as u64;
-        self.writing.push(tokio::task::spawn_blocking(move || part.write(&payload, at)));
-        self.inner.put_part(data)
+        let (writes, written) = oneshot::channel::<()>();
+        self.writing.push(tokio::task::spawn_blocking(move || {
+            let _until_written = writes;
+            part.write(&payload, at)
+        }));
+        let sending = self.inner.put_part(data);
+        // The caller limits the parts in memory, so a part counts until the disk has it too.
+        Box::pin(async move { tokio::join!(sending, written).0 })
     }
 
     async fn complete(&mut self) -> Result<PutResult> {

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::StoreError;
+use super::{StoreError, cloud::Cloud};
 
 /// The location of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,13 +18,13 @@ pub(super) enum Address {
     /// A store in the memory of this process.
     Memory { name: String, prefix: String },
     /// A bucket, and the prefix of the store in it.
-    S3 { bucket: String, prefix: String },
+    Bucket { cloud: Cloud, bucket: String, prefix: String },
 }
 
-const FORMS: &str = "write s3://BUCKET/PREFIX, file:///FOLDER or a folder";
+const FORMS: &str = "write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, file:///FOLDER or a folder";
 
 impl Address {
-    /// Parses `s3://bucket/prefix`, `file:///folder`, `memory://name/prefix`, or a folder's path.
+    /// Parses `s3://bucket/prefix` (or `gs://`, `az://`), `file:///folder`, `memory://name/prefix`, or a folder's path.
     pub(super) fn parse(text: &str) -> Result<Self, StoreError> {
         let text = text.trim();
         let wrong = |what: String| Err(StoreError::Settings { what: format!("{what}; {FORMS}") });
@@ -45,12 +45,18 @@ impl Address {
             "file" if rest.starts_with('/') => Ok(Self::Folder(unescaped(rest))),
             "file" => wrong(format!("{shown}: a file URL needs three slashes")),
             "memory" => Ok(Self::Memory { name: first.to_owned(), prefix: prefix.to_owned() }),
-            "s3" if first.is_empty() => wrong(format!("{shown} has no bucket name")),
-            "s3" if !first.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) => {
-                wrong(format!("{shown}: the bucket name is not valid"))
-            }
-            "s3" => Ok(Self::S3 { bucket: first.to_owned(), prefix: prefix.to_owned() }),
-            other => wrong(format!("`{other}` is not a supported kind of store")),
+            other => match Cloud::of_scheme(other) {
+                None => wrong(format!("`{other}` is not a supported kind of store")),
+                Some(_) if first.is_empty() => wrong(format!("{shown} has no bucket name")),
+                Some(_)
+                    if !first.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) =>
+                {
+                    wrong(format!("{shown}: the bucket name is not valid"))
+                }
+                Some(cloud) => {
+                    Ok(Self::Bucket { cloud, bucket: first.to_owned(), prefix: prefix.to_owned() })
+                }
+            },
         }
     }
 }
@@ -123,7 +129,9 @@ mod tests {
             "file:/x",
             "file://x",
             "http://127.0.0.1:9000/bucket",
-            "gs://bucket",
+            "gcs://bucket",
+            "gs://",
+            "az://container@account/x",
             "localhost:9000",
             "",
             " ",
@@ -131,7 +139,10 @@ mod tests {
             let error = Address::parse(text).expect_err(text).to_string();
             assert!(error.ends_with(FORMS), "{text}: {error}");
         }
-        let s3 = Address::S3 { bucket: "Bucket".to_owned(), prefix: "x/y".to_owned() };
-        assert_eq!(Address::parse(" S3://Bucket/x/y\n").expect("one"), s3);
+        for (scheme, cloud) in [("S3", Cloud::S3), ("gs", Cloud::Google), ("az", Cloud::Azure)] {
+            let (bucket, prefix) = ("Bucket".to_owned(), "x/y".to_owned());
+            let read = Address::parse(&format!(" {scheme}://Bucket/x/y\n")).expect("one");
+            assert_eq!(read, Address::Bucket { cloud, bucket, prefix });
+        }
     }
 }

@@ -227,9 +227,9 @@ impl Store {
             Ok(Err(source)) => Err(StoreError::Io { doing, path: path.to_string(), source }),
             Err(_) => {
                 let (path, deadline) = (path.to_string(), STORE_DEADLINE);
-                Err(match self.asks_role {
-                    true => StoreError::Credentials { doing, path, deadline },
-                    false => StoreError::Deadline { doing, path, deadline },
+                Err(match self.lacks {
+                    Some(variables) => StoreError::Credentials { variables, doing, path, deadline },
+                    None => StoreError::Deadline { doing, path, deadline },
                 })
             }
         }

@@ -1,12 +1,13 @@
 //! The object store: opening it, probing its abilities, shared documents, and wrappers around it.
 //!
 //! ```text
-//! open -> counting -> (tests: fault) -> memory, folder or S3
+//! open -> counting -> (tests: fault) -> memory, folder or a cloud's bucket
 //! ```
 //! Calls: object_store. Called by: snapshots (SlateDB gets the wrapped store), node start (probe), and the
 //! coordinator (cluster id, configuration documents).
 
 mod address;
+mod cloud;
 pub mod counting;
 mod documents;
 #[cfg(any(test, feature = "testing"))]
@@ -73,10 +74,12 @@ pub enum StoreError {
     /// credentials.
     #[error(
         "cannot {doing} {path}: no answer within {deadline:?}. Neither the configuration nor the \
-         environment has credentials, so this machine's role was asked for them: set AWS_ACCESS_KEY_ID \
-         and AWS_SECRET_ACCESS_KEY, or give the machine a role"
+         environment has credentials, so this machine's role was asked for them: set {variables}, or give \
+         the machine a role"
     )]
     Credentials {
+        /// The environment variables that give credentials.
+        variables: &'static str,
         /// The operation, as a verb.
         doing: &'static str,
         /// The object or prefix.
@@ -141,8 +144,8 @@ pub struct Store {
     folder: Option<Arc<std::path::Path>>,
     /// True if the store can overwrite conditionally. The probe finds out; folders never can.
     overwrites: Arc<AtomicBool>,
-    /// True if the client can only get credentials from this machine's role.
-    asks_role: bool,
+    /// If the client can only get credentials from this machine's role: the variables that would give it others.
+    lacks: Option<&'static str>,
 }
 
 impl Store {
@@ -158,7 +161,7 @@ impl Store {
             place: Arc::from(""),
             folder: None,
             overwrites: Arc::new(AtomicBool::new(!local)),
-            asks_role: false,
+            lacks: None,
         }
     }
 

@@ -1,23 +1,14 @@
-//! Opens a store from its settings: memory, a local folder, or S3.
+//! Opens a store from its settings: memory, a local folder, or a cloud's bucket (`cloud.rs`).
 //!
-//! Invariant: the configuration has priority over `AWS_*` environment variables, and these over defaults.
-//! Folders are created, and files in them are written with fsync. Opening sends nothing to the store.
+//! Invariant: folders are created, and files in them are written with fsync. Opening sends nothing to the store.
 
 use std::{
     collections::HashMap,
     fmt,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
-use object_store::{
-    BackoffConfig, RetryConfig,
-    aws::{AmazonS3Builder, AmazonS3ConfigKey, S3ConditionalPut},
-    client::ClientConfigKey,
-    local::LocalFileSystem,
-    memory::InMemory,
-    path::Path,
-};
+use object_store::{local::LocalFileSystem, memory::InMemory, path::Path};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tako_types::ClusterId;
@@ -28,35 +19,29 @@ use super::{
     documents::{CLUSTER, cluster_of},
 };
 
-/// Time limit of one request including its body. SlateDB sends up to 64 MiB in parts.
-const REQUEST_TIMEOUT: &str = "60 seconds";
-const CONNECT_TIMEOUT: &str = "5 seconds";
-/// Few retries, because SlateDB and [`Store`] also retry.
-const CLIENT_RETRIES_MAX: usize = 3;
-const CLIENT_RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-
 /// Location of the object store, and how to connect to it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoreSettings {
-    /// `file:///folder` (or a plain path), `memory://name`, or `s3://bucket/prefix`.
+    /// `file:///folder` (or a plain path), `memory://name`, or `s3://`, `gs://` or `az://` with
+    /// `bucket/prefix`.
     pub url: String,
-    /// S3: base URL of a server that is not AWS, such as `http://127.0.0.1:9000`.
+    /// Base URL of a server that is not the cloud's own, such as `http://127.0.0.1:9000`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     /// S3: region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// S3: key id.
+    /// S3: key id. Azure: name of the account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_key_id: Option<String>,
-    /// S3: secret.
+    /// S3: secret. Azure: the account's key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_access_key: Option<String>,
     /// S3: `true` puts the bucket in the path, `false` in the host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path_style: Option<bool>,
-    /// S3: allow an endpoint without TLS.
+    /// Allow an endpoint without TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_http: Option<bool>,
 }
@@ -120,7 +105,7 @@ impl Store {
                 let store = Self::new(shared_memory(&name), Path::from(prefix), false);
                 Ok(store.placed(&format!("memory://{name}")))
             }
-            Address::S3 { bucket, prefix } => open_s3(settings, &bucket, &prefix),
+            Address::Bucket { cloud, bucket, prefix } => cloud.open(settings, &bucket, &prefix),
         }
     }
 
@@ -175,16 +160,24 @@ impl StoreSettings {
                     .map_err(|error| wrong(format!("folder {}: {error}", folder.display())))?;
                 Ok(file_url(&absolute.components().collect::<std::path::PathBuf>()))
             }
-            Address::Memory { .. } | Address::S3 { .. } => {
+            Address::Memory { .. } | Address::Bucket { .. } => {
                 Ok(text.trim().trim_end_matches('/').to_owned())
             }
         }
     }
 
-    /// The same settings with another URL, for another root that is reached in the same way.
+    /// The same settings with another URL, for another root that is reached in the same way. A root in another
+    /// cloud gets none of them, so that no key goes to a stranger.
     #[must_use]
     pub fn with_url(&self, url: &str) -> Self {
-        Self { url: url.to_owned(), ..self.clone() }
+        match (Address::parse(&self.url), Address::parse(url)) {
+            (Ok(Address::Bucket { cloud, .. }), Ok(Address::Bucket { cloud: other, .. }))
+                if cloud != other =>
+            {
+                Self::url(url)
+            }
+            _ => Self { url: url.to_owned(), ..self.clone() },
+        }
     }
 }
 
@@ -196,9 +189,10 @@ impl Store {
     /// As [`Self::open`].
     pub fn open_beside(&self, settings: &StoreSettings, url: &str) -> Result<Self, StoreError> {
         match (Address::parse(&settings.url)?, Address::parse(url)?) {
-            (Address::S3 { bucket, .. }, Address::S3 { bucket: other, prefix })
-                if bucket == other =>
-            {
+            (
+                Address::Bucket { cloud, bucket, .. },
+                Address::Bucket { cloud: its_cloud, bucket: its_bucket, prefix },
+            ) if cloud == its_cloud && bucket == its_bucket => {
                 Ok(self.with_root(Path::from(prefix)))
             }
             _ => Self::open(&settings.with_url(url)),
@@ -206,7 +200,7 @@ impl Store {
     }
 }
 
-fn wrong(what: String) -> StoreError {
+pub(super) fn wrong(what: String) -> StoreError {
     StoreError::Settings { what }
 }
 
@@ -226,172 +220,9 @@ fn shared_memory(name: &str) -> Arc<InMemory> {
     stores.entry(name.to_owned()).or_default().clone()
 }
 
-fn open_s3(settings: &StoreSettings, bucket: &str, prefix: &str) -> Result<Store, StoreError> {
-    // This fails only if another provider is already installed, which works as well.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let environment: Vec<_> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
-    let asks_role = asks_role(settings, &environment);
-    let builder = s3_builder(settings, bucket, environment)?;
-    let store = builder.build().map_err(|error| wrong(format!("`{}`: {error}", settings.url)))?;
-    let store = Store::new(Arc::new(store), Path::from(prefix), false);
-    Ok(Store { asks_role, ..store.placed(&format!("s3://{bucket}")) })
-}
-
-/// True if the client must ask this machine's role for credentials, because it has no others.
-fn asks_role(settings: &StoreSettings, environment: &[(String, String)]) -> bool {
-    const GIVEN: [&str; 5] = [
-        "AWS_ACCESS_KEY_ID",
-        "AWS_WEB_IDENTITY_TOKEN_FILE",
-        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-        "AWS_SKIP_SIGNATURE",
-    ];
-    let is_given = |(name, value): &(String, String)| {
-        !value.trim().is_empty() && GIVEN.iter().any(|given| name.eq_ignore_ascii_case(given))
-    };
-    settings.access_key_id.is_none() && !environment.iter().any(is_given)
-}
-
-/// Configures the client. The configuration has priority, then the environment, then defaults.
-fn s3_builder(
-    settings: &StoreSettings,
-    bucket: &str,
-    environment: Vec<(String, String)>,
-) -> Result<AmazonS3Builder, StoreError> {
-    let mut builder = AmazonS3Builder::new();
-    for Variable { name, key, value } in left_to_environment(settings, environment) {
-        checked(&name, &key, &value)?;
-        builder = builder.with_config(key, value);
-    }
-    builder = builder
-        .with_bucket_name(bucket)
-        .with_conditional_put(S3ConditionalPut::ETagMatch)
-        .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT)
-        .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::ConnectTimeout), CONNECT_TIMEOUT)
-        .with_retry(RetryConfig {
-            backoff: BackoffConfig::default(),
-            max_retries: CLIENT_RETRIES_MAX,
-            retry_timeout: CLIENT_RETRY_TIMEOUT,
-        });
-    let own = [
-        ("store.endpoint", AmazonS3ConfigKey::Endpoint, &settings.endpoint),
-        ("store.region", AmazonS3ConfigKey::Region, &settings.region),
-        ("store.access_key_id", AmazonS3ConfigKey::AccessKeyId, &settings.access_key_id),
-        (
-            "store.secret_access_key",
-            AmazonS3ConfigKey::SecretAccessKey,
-            &settings.secret_access_key,
-        ),
-    ];
-    for (name, key, value) in own {
-        if let Some(value) = value {
-            let value = value.trim();
-            checked(name, &key, value)?;
-            builder = builder.with_config(key, value);
-        }
-    }
-    if let Some(path_style) = settings.path_style {
-        builder = builder.with_virtual_hosted_style_request(!path_style);
-    }
-    if let Some(allow_http) = settings.allow_http {
-        builder = builder.with_config(
-            AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp),
-            allow_http.to_string(),
-        );
-    }
-    Ok(builder)
-}
-
-/// An environment variable that the client reads.
-struct Variable {
-    name: String,
-    key: AmazonS3ConfigKey,
-    value: String,
-}
-
-/// Checks a value that the client puts into headers and addresses. The client would panic on a wrong one.
-fn checked(name: &str, key: &AmazonS3ConfigKey, value: &str) -> Result<(), StoreError> {
-    use AmazonS3ConfigKey as Key;
-    if !value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
-        // The value is not shown, because it may be a secret.
-        return Err(wrong(format!(
-            "{name} contains a character that is not allowed, such as a line break"
-        )));
-    }
-    let shown = if value.contains('@') { "its value".to_owned() } else { format!("`{value}`") };
-    match key {
-        Key::Endpoint
-        | Key::S3Endpoint
-        | Key::StsEndpoint
-        | Key::MetadataEndpoint
-        | Key::ContainerCredentialsFullUri => {
-            let is_http = url::Url::parse(value)
-                .is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
-            if !is_http || value.contains(' ') {
-                let what = format!(
-                    "{name}: {shown} is not a valid URL; write http://HOST:PORT or https://HOST"
-                );
-                return Err(wrong(what));
-            }
-        }
-        Key::Region | Key::DefaultRegion
-            if !value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) =>
-        {
-            return Err(wrong(format!("{name}: {shown} is not a region; write it like us-east-1")));
-        }
-        _ => {}
-    }
-    Ok(())
-}
-
-/// The `AWS_*` variables that do not contradict the configuration.
-///
-/// Dropped are a second endpoint variable, which the client would prefer, and variables that belong to other
-/// credentials. Empty variables are ignored. White space around a value is removed, because it usually comes
-/// from the file from which the value was copied.
-fn left_to_environment(
-    settings: &StoreSettings,
-    environment: Vec<(String, String)>,
-) -> Vec<Variable> {
-    let mut known: Vec<Variable> = environment
-        .into_iter()
-        .map(|(name, value)| (name, value.trim().to_owned()))
-        .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
-        .filter_map(|(name, value)| {
-            let key = name.to_ascii_lowercase().parse().ok()?;
-            Some(Variable { name, key, value })
-        })
-        .collect();
-    let own_key = settings.access_key_id.as_ref();
-    let same_key = known.iter().any(|variable| {
-        variable.key == AmazonS3ConfigKey::AccessKeyId && Some(&variable.value) == own_key
-    });
-    known.retain(|variable| match variable.key {
-        AmazonS3ConfigKey::S3Endpoint => settings.endpoint.is_none(),
-        AmazonS3ConfigKey::Token => own_key.is_none() || same_key,
-        AmazonS3ConfigKey::SkipSignature => own_key.is_none(),
-        _ => true,
-    });
-    known
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_machines_role_is_asked_where_nobody_gave_credentials() {
-        let set = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
-        let bare = StoreSettings::url("s3://b");
-        assert!(asks_role(&bare, &set("AWS_REGION", "x")));
-        assert!(asks_role(&bare, &set("AWS_ACCESS_KEY_ID", " ")));
-        assert!(!asks_role(&bare, &set("AWS_ACCESS_KEY_ID", "k")));
-        assert!(!asks_role(&bare, &set("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://x")));
-        let own = StoreSettings { access_key_id: Some("k".to_owned()), ..bare };
-        assert!(!asks_role(&own, &[]));
-    }
 
     #[test]
     fn a_url_names_its_kind_and_root() {
@@ -418,125 +249,6 @@ mod tests {
         assert!(!s3.is_local());
     }
 
-    /// The client's settings for `config` (the body of `store:`) and an environment.
-    fn s3(config: &str, environment: &[(&str, &str)]) -> impl Fn(AmazonS3ConfigKey) -> String {
-        let text = format!(
-            "store:\n    url: s3://bucket/c1\n{config}active_deployment: d\ndeployments:\n  d:\n    \
-             hash: {{buckets_per_key: 1}}\n    buckets:\n      b1:\n        n1: [localhost, 4701]\n"
-        );
-        let parsed = tako_types::config::Config::parse(&text).expect("a valid configuration");
-        let settings = StoreSettings::from(parsed.cluster.store.as_ref().expect("a store"));
-        let environment =
-            environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let builder = s3_builder(&settings, "bucket", environment.collect()).expect("valid");
-        move |key| builder.get_config_value(&key).unwrap_or_default()
-    }
-
-    const ALLOW_HTTP: AmazonS3ConfigKey = AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp);
-
-    #[test]
-    fn the_environment_says_what_the_configuration_leaves_out() {
-        let environment = [
-            ("AWS_ENDPOINT", "http://environment:9000"),
-            ("AWS_REGION", "eu-1"),
-            ("AWS_ACCESS_KEY_ID", "id"),
-            ("AWS_SECRET_ACCESS_KEY", "secret"),
-            ("AWS_SESSION_TOKEN", "token"),
-            ("AWS_ALLOW_HTTP", "true"),
-            ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true"),
-            ("AWS_BUCKET", "another"),
-            ("ENDPOINT", "http://not-ours"),
-        ];
-        // `no` is the default, so it does not override the environment.
-        for config in ["", "    path_style: no\n    allow_http: no\n"] {
-            let told = s3(config, &environment);
-            assert_eq!(told(AmazonS3ConfigKey::Endpoint), "http://environment:9000");
-            assert_eq!(told(AmazonS3ConfigKey::Region), "eu-1");
-            assert_eq!(told(AmazonS3ConfigKey::AccessKeyId), "id");
-            assert_eq!(told(AmazonS3ConfigKey::SecretAccessKey), "secret");
-            assert_eq!(told(AmazonS3ConfigKey::Token), "token");
-            assert_eq!(told(ALLOW_HTTP), "true");
-            assert_eq!(told(AmazonS3ConfigKey::VirtualHostedStyleRequest), "true");
-            assert_eq!(told(AmazonS3ConfigKey::Bucket), "bucket");
-        }
-        let told = s3("", &[]);
-        assert_eq!(told(ALLOW_HTTP), "false");
-        assert_eq!(told(AmazonS3ConfigKey::Endpoint), "");
-    }
-
-    #[test]
-    fn what_the_configuration_says_wins_over_the_environment() {
-        let config = "    endpoint: http://configured:9000\n    region: us-2\n    \
-                      access_key_id: own\n    secret_access_key: hidden\n    path_style: yes\n    \
-                      allow_http: yes\n";
-        let told = s3(
-            config,
-            &[
-                ("AWS_ENDPOINT", "http://environment:9000"),
-                ("AWS_ENDPOINT_URL_S3", "http://preferred:9000"),
-                ("AWS_REGION", "eu-1"),
-                ("AWS_DEFAULT_REGION", "eu-2"),
-                ("AWS_ACCESS_KEY_ID", "id"),
-                ("AWS_SECRET_ACCESS_KEY", "secret"),
-                ("AWS_SESSION_TOKEN", "token"),
-                ("AWS_SKIP_SIGNATURE", "true"),
-                ("AWS_ALLOW_HTTP", "false"),
-                ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true"),
-            ],
-        );
-        assert_eq!(told(AmazonS3ConfigKey::Endpoint), "http://configured:9000");
-        assert_eq!(told(AmazonS3ConfigKey::S3Endpoint), "", "the client would prefer it");
-        assert_eq!(told(AmazonS3ConfigKey::Region), "us-2");
-        assert_eq!(told(AmazonS3ConfigKey::AccessKeyId), "own");
-        assert_eq!(told(AmazonS3ConfigKey::SecretAccessKey), "hidden");
-        assert_eq!(told(AmazonS3ConfigKey::Token), "", "it belongs to another key");
-        assert_eq!(told(AmazonS3ConfigKey::SkipSignature), "false");
-        assert_eq!(told(ALLOW_HTTP), "true");
-        assert_eq!(told(AmazonS3ConfigKey::VirtualHostedStyleRequest), "false");
-    }
-
-    #[test]
-    fn a_session_token_goes_with_its_key_wherever_that_is_named() {
-        let environment = [
-            ("AWS_ACCESS_KEY_ID", "id"),
-            ("AWS_SECRET_ACCESS_KEY", "secret"),
-            ("AWS_SESSION_TOKEN", "token"),
-        ];
-        let told = s3("    access_key_id: id\n", &environment);
-        assert_eq!(told(AmazonS3ConfigKey::SecretAccessKey), "secret");
-        assert_eq!(told(AmazonS3ConfigKey::Token), "token");
-    }
-
-    #[test]
-    fn a_wrong_variable_is_told_by_its_name_and_an_empty_one_says_nothing() {
-        let built = |name: &str, value: &str| {
-            let environment = vec![(name.to_owned(), value.to_owned())];
-            s3_builder(&StoreSettings::url("s3://bucket"), "bucket", environment)
-        };
-        for (name, value) in [
-            ("AWS_ENDPOINT", "localhost:9000"),
-            ("AWS_ENDPOINT_URL", "ftp://127.0.0.1"),
-            ("AWS_ENDPOINT_URL_S3", "http://"),
-            ("AWS_REGION", "us east"),
-            ("AWS_ACCESS_KEY_ID", "a\nb"),
-            ("AWS_SECRET_ACCESS_KEY", "gehe\u{fc}m"),
-            ("AWS_SESSION_TOKEN", "a\u{7f}"),
-        ] {
-            let error = built(name, value).expect_err(name).to_string();
-            assert!(error.starts_with(name), "{error}");
-            assert!(!error.contains("gehe"), "{error}");
-        }
-        for name in ["AWS_ENDPOINT", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ALLOW_HTTP"] {
-            built(name, "").expect("nothing is said");
-        }
-        let builder = built("AWS_SESSION_TOKEN", "token\r\n").expect("a line end around it");
-        assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::Token).as_deref(), Some("token"));
-        let mut own = StoreSettings::url("s3://bucket");
-        own.access_key_id = Some("a\0b".to_owned());
-        let error = s3_builder(&own, "bucket", Vec::new()).expect_err("a wrong sign").to_string();
-        assert!(error.starts_with("store.access_key_id"), "{error}");
-    }
-
     #[test]
     fn a_store_that_an_earlier_release_put_elsewhere_stays_in_use() {
         let home = tempfile::tempdir().expect("a temp folder");
@@ -554,6 +266,17 @@ mod tests {
         std::fs::create_dir_all(&right).expect("a folder");
         std::fs::write(right.join("cluster"), format!("{:032x}", id.0)).expect("written");
         is(Some(id), &right);
+    }
+
+    #[test]
+    fn keys_and_endpoint_of_one_cloud_do_not_go_to_another() {
+        let s3 = StoreSettings {
+            endpoint: Some("http://127.0.0.1:1".to_owned()),
+            secret_access_key: Some("secret".to_owned()),
+            ..StoreSettings::url("s3://bucket/c1")
+        };
+        assert_eq!(s3.with_url("az://bucket/c1"), StoreSettings::url("az://bucket/c1"));
+        assert_eq!(s3.with_url("s3://other/c1").endpoint, s3.endpoint);
     }
 
     #[test]

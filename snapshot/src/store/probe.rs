@@ -79,16 +79,19 @@ impl Store {
                 Err(error) => Err(error),
             }
         };
-        let update = |e_tag: Option<String>| {
-            self.bounded("overwrite", path, move || {
-                put(PutMode::Update(UpdateVersion { e_tag: e_tag.clone(), version: None }))
-            })
+        let update = |known: UpdateVersion| {
+            self.bounded("overwrite", path, move || put(PutMode::Update(known.clone())))
         };
         let first = self.bounded("write", path, || put(PutMode::Overwrite)).await?;
-        let e_tag = first.and_then(|put| put.e_tag);
-        let other = Some("\"0123456789abcdef0123456789abcdef\"".to_owned());
-        let works =
-            e_tag.is_some() && update(e_tag).await?.is_some() && update(other).await?.is_none();
+        let known = first.map_or(UpdateVersion { e_tag: None, version: None }, UpdateVersion::from);
+        // Google's store compares the version, all others the ETag.
+        let other = UpdateVersion {
+            e_tag: Some("\"0123456789abcdef0123456789abcdef\"".to_owned()),
+            version: known.version.as_ref().map(|_| "1".to_owned()),
+        };
+        let works = known.e_tag.is_some()
+            && update(known).await?.is_some()
+            && update(other).await?.is_none();
         if !works {
             tracing::warn!(
                 store = self.url(),

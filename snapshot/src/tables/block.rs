@@ -14,7 +14,7 @@ use bytes::Bytes;
 use slatedb::{ValueDeletable, config::CompressionCodec};
 
 /// The version of tables whose blocks can be read here.
-pub(super) const FORMAT: u16 = 2;
+pub(super) const FORMAT: u64 = 2;
 
 const VALUE: u8 = 0;
 const TOMBSTONE: u8 = 1;

@@ -48,7 +48,7 @@ async fn read_all(world: &World, node: &Snapshots, at: crate::Checkpoint) -> u64
     gets
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+pub(super) async fn until(what: &str, is_so: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !is_so() {
         assert!(Instant::now() < deadline, "{what}");

@@ -11,6 +11,7 @@ mod budget;
 mod cached;
 mod faults;
 mod grace;
+mod hybrid;
 mod leases;
 mod listing;
 mod model;
@@ -87,12 +88,13 @@ impl World {
     fn s3() -> Option<Self> {
         static ROOTS: AtomicI64 = AtomicI64::new(0);
         let server = S3Server::shared()?;
+        let (access_key_id, secret_access_key) = server.keys();
         let settings = StoreSettings {
             url: server.url(&format!("suite-{}", ROOTS.fetch_add(1, Ordering::Relaxed))),
             endpoint: Some(server.endpoint.clone()),
             region: Some("us-east-1".to_owned()),
-            access_key_id: Some(server.access_key_id.clone()),
-            secret_access_key: Some(server.secret_access_key.clone()),
+            access_key_id,
+            secret_access_key,
             path_style: Some(true),
             allow_http: Some(true),
         };

@@ -4,6 +4,7 @@
 //! - a URL: this running server. Its keys are `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, each
 //!   `minioadmin` by default.
 //! - `minio` or `moto`: this program is started.
+//! - `azurite` or `google`: the same tests run on `az://` with Azurite, or on `gs://` with `google.py`.
 //! - unset: `minio` is started, or `moto_server` if there is no `minio`.
 //!
 //! Programs are searched in `target/tools` and in the PATH. They run on a free port, with their data in a
@@ -37,6 +38,10 @@ const SKIPPED: &str = "SKIPPED: no S3 server found; to get one: examples/minio/g
     TAKO_TEST_S3=http://HOST:PORT; docs/internals/testing.md has more";
 const MINIO: &str = "minio";
 const MOTO: &str = "moto_server";
+const AZURITE: &str = "azurite-blob";
+const AZURE_ACCOUNT: &str = "tako";
+const AZURE_KEY: &str = "ZHVtbXk=";
+const GOOGLE_TOKEN: &str = "dummy";
 const DEFAULT_KEY: &str = "minioadmin";
 const START_DEADLINE: Duration = Duration::from_secs(60);
 const IO_DEADLINE: Duration = Duration::from_secs(10);
@@ -62,6 +67,8 @@ server.main()
 
 /// A server that has the bucket [`BUCKET`].
 pub struct S3Server {
+    /// `s3`, `gs` or `az`.
+    pub scheme: &'static str,
     /// The server's URL, such as `http://127.0.0.1:9000`.
     pub endpoint: String,
     /// Key id of a user with all permissions.
@@ -75,6 +82,8 @@ pub struct S3Server {
 enum Program {
     Minio(PathBuf),
     Moto(PathBuf),
+    Google(PathBuf),
+    Azurite(PathBuf),
 }
 
 impl S3Server {
@@ -87,11 +96,13 @@ impl S3Server {
         let programs: &[&str] = match named.as_str() {
             "" => &[MINIO, MOTO],
             "minio" => &[MINIO],
-            "moto" => &[MOTO],
+            "moto" | "google" => &[MOTO],
+            "azurite" => &[AZURITE],
             _ => &[],
         };
         let server = match Program::find(programs) {
             _ if programs.is_empty() => Self::named(named.trim_end_matches('/')),
+            Some(Program::Moto(moto)) if named == "google" => Program::Google(moto).start(),
             Some(program) => program.start(),
             None => {
                 assert!(env::var_os("TAKO_REQUIRE_S3").is_none(), "{SKIPPED}");
@@ -125,12 +136,51 @@ impl S3Server {
     pub fn url(&self, test: &str) -> String {
         let nanos = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let nanos = nanos.expect("after 1970").as_nanos();
-        format!("s3://{BUCKET}/{test}-{}-{nanos}", std::process::id())
+        format!("{}://{BUCKET}/{test}-{}-{nanos}", self.scheme, std::process::id())
+    }
+
+    /// The key id and the secret for a store's settings. Google's client takes none there, so this process needs
+    /// the variable `GOOGLE_BEARER_TOKEN`.
+    ///
+    /// # Panics
+    /// If that variable is missing, because the client would then ask the machine's metadata server.
+    #[must_use]
+    pub fn keys(&self) -> (Option<String>, Option<String>) {
+        if self.scheme == "gs" {
+            assert_eq!(env::var("GOOGLE_BEARER_TOKEN").as_deref(), Ok(GOOGLE_TOKEN));
+            return (None, None);
+        }
+        (Some(self.access_key_id.clone()), Some(self.secret_access_key.clone()))
+    }
+
+    /// The variables with which a process reaches the server.
+    #[must_use]
+    pub fn environment(&self) -> Vec<(&'static str, String)> {
+        let Self { endpoint, access_key_id: id, secret_access_key: secret, .. } = self;
+        match self.scheme {
+            "az" => {
+                let text = format!("AccountName={id};AccountKey={secret};BlobEndpoint={endpoint}");
+                vec![("AZURE_STORAGE_CONNECTION_STRING", text)]
+            }
+            "gs" => vec![
+                ("GOOGLE_BASE_URL", endpoint.clone()),
+                ("GOOGLE_ALLOW_HTTP", "true".to_owned()),
+                ("GOOGLE_BEARER_TOKEN", GOOGLE_TOKEN.to_owned()),
+            ],
+            _ => vec![
+                ("AWS_ENDPOINT", endpoint.clone()),
+                ("AWS_ALLOW_HTTP", "true".to_owned()),
+                ("AWS_REGION", "us-east-1".to_owned()),
+                ("AWS_ACCESS_KEY_ID", id.clone()),
+                ("AWS_SECRET_ACCESS_KEY", secret.clone()),
+            ],
+        }
     }
 
     fn named(url: &str) -> Self {
         let key = |name| env::var(name).unwrap_or_else(|_| DEFAULT_KEY.to_owned());
         Self {
+            scheme: "s3",
             endpoint: url.to_owned(),
             access_key_id: key("AWS_ACCESS_KEY_ID"),
             secret_access_key: key("AWS_SECRET_ACCESS_KEY"),
@@ -141,6 +191,12 @@ impl S3Server {
     /// Tries to create the bucket with an unsigned request. A server that requires signatures must already
     /// have it.
     fn make_bucket(&self) {
+        if self.scheme == "az" {
+            let mut node = Command::new("node");
+            node.args(["--input-type=module", "-e", include_str!("container.mjs"), "container"]);
+            node.args([&self.endpoint, AZURE_ACCOUNT, AZURE_KEY, BUCKET]);
+            return assert!(node.status().expect("node starts").success(), "no container");
+        }
         let Some(address) = self.endpoint.strip_prefix("http://") else { return };
         let until = Instant::now() + START_DEADLINE;
         let mut status = 503;
@@ -170,14 +226,20 @@ impl Program {
             .ancestors()
             .map(|folder| folder.join("target/tools"))
             .find(|folder| folder.is_dir());
-        let tools = tools.into_iter().flat_map(|tools| [tools.join("moto/bin"), tools]);
+        let tools = tools.into_iter().flat_map(|tools| {
+            [tools.join("moto/bin"), tools.join("azurite/node_modules/.bin"), tools]
+        });
         let path = env::var_os("PATH").unwrap_or_default();
         let folders: Vec<PathBuf> = tools.chain(env::split_paths(&path)).collect();
         let (name, program) = names.iter().find_map(|name| {
             let mut programs = folders.iter().map(|folder| folder.join(name));
             Some((*name, programs.find(|program| program.is_file())?))
         })?;
-        Some(if name == MINIO { Self::Minio(program) } else { Self::Moto(program) })
+        Some(match name {
+            MINIO => Self::Minio(program),
+            AZURITE => Self::Azurite(program),
+            _ => Self::Moto(program),
+        })
     }
 
     /// Starts the program and waits until it answers.
@@ -210,11 +272,24 @@ impl Program {
                 command.env("MINIO_BROWSER", "off").env("MINIO_UPDATE", "off");
                 "/minio/health/ready"
             }
-            Self::Moto(program) => {
+            Self::Azurite(program) => {
+                command.arg(program).args([
+                    "--blobHost",
+                    "127.0.0.1",
+                    "--blobPort",
+                    &port.to_string(),
+                ]);
+                command.args(["--disableTelemetry", "--inMemoryPersistence", "--silent"]);
+                command.env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
+                "/"
+            }
+            Self::Moto(program) | Self::Google(program) => {
                 // The Python that has moto installed is in the same folder as the program.
                 let python = program.with_file_name("python");
                 let python = if python.is_file() { python } else { "python3".into() };
-                command.arg(python).args(["-c", ONE_AT_A_TIME]);
+                let is_google = matches!(self, Self::Google(_));
+                let script = if is_google { include_str!("google.py") } else { ONE_AT_A_TIME };
+                command.arg(python).args(["-c", script]).env("TOKEN", GOOGLE_TOKEN);
                 command.args(["-H", "127.0.0.1", "-p", &port.to_string()]);
                 "/"
             }
@@ -225,14 +300,23 @@ impl Program {
             .stderr(log)
             .spawn()
             .expect("a shell starts");
+        // Azurite answers any request without an account with 400.
+        let (scheme, path, (id, secret), ready_status) = match self {
+            Self::Azurite(_) => {
+                ("az", format!("/{AZURE_ACCOUNT}"), (AZURE_ACCOUNT, AZURE_KEY), 400)
+            }
+            Self::Google(_) => ("gs", String::new(), ("", ""), 200),
+            _ => ("s3", String::new(), (DEFAULT_KEY, DEFAULT_KEY), 200),
+        };
         let server = S3Server {
-            endpoint: format!("http://{address}"),
-            access_key_id: DEFAULT_KEY.to_owned(),
-            secret_access_key: DEFAULT_KEY.to_owned(),
+            scheme,
+            endpoint: format!("http://{address}{path}"),
+            access_key_id: id.to_owned(),
+            secret_access_key: secret.to_owned(),
             keeper: Some(keeper),
         };
         let until = Instant::now() + START_DEADLINE;
-        while !request(&address, "GET", ready).is_ok_and(|status| status == 200) {
+        while !request(&address, "GET", ready).is_ok_and(|status| status == ready_status) {
             let log = || fs::read_to_string(&log_path).unwrap_or_default();
             assert!(Instant::now() < until, "the S3 server does not answer; it says:\n{}", log());
             thread::sleep(Duration::from_millis(50));

@@ -134,6 +134,11 @@ fn write(serving: &QuorumClient, out: &mut Families) {
         load(&own.changes),
     );
     out.counter(
+        "tako_changes_queued_total",
+        "Those that waited for another change of their key, and then shared a round with all that waited.",
+        load(&own.changes_queued),
+    );
+    out.counter(
         "tako_write_backs_total",
         "Reads that brought the newest record to more replicas.",
         load(&own.write_backs),
@@ -302,7 +307,7 @@ fn node(local: &Replica, out: &mut Families) {
     );
     out.counter(
         "tako_block_cache_failures_total",
-        "Times that the disk refused copies of tables.",
+        "Times that the disk refused copies of tables, or failed under the hybrid cache.",
         engine.snapshots().cache_failures(),
     );
     out.gauge(
@@ -314,6 +319,16 @@ fn node(local: &Replica, out: &mut Families) {
         "tako_table_copies_dropped_total",
         "Copies of tables that gave way, as there was no more room.",
         engine.snapshots().copies_dropped(),
+    );
+    out.gauge(
+        "tako_hybrid_cache_bytes",
+        "Bytes of the disk that hold ranges of tables without a copy; 0 while that cache is closed.",
+        engine.snapshots().hybrid_bytes() as f64,
+    );
+    out.counter(
+        "tako_hybrid_cache_hits_total",
+        "Reads that the hybrid cache answered instead of the object store.",
+        engine.snapshots().hybrid_hits(),
     );
     let views = local.held().into_iter().filter_map(|p| engine.view(p));
     let tables = views.filter_map(|view| Some(view.reader.as_ref()?.l0_tables())).max();

@@ -51,7 +51,7 @@ pub(crate) struct CoordinatorArgs {
     process: ProcessArgs,
     #[command(flatten)]
     hosts: HostArgs,
-    /// The object store, instead of the configured one: s3://BUCKET/PREFIX or a folder
+    /// The object store, instead of the configured one: s3://BUCKET/PREFIX (or gs://, az://) or a folder
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// HTTP port, instead of the configured one

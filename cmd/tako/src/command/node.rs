@@ -78,7 +78,7 @@ pub(crate) struct NodeArgs {
     process: ProcessArgs,
     #[command(flatten)]
     access: AccessArgs,
-    /// The object store: s3://BUCKET/PREFIX, file:///FOLDER or a folder
+    /// The object store: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// HTTP port, instead of the configured one

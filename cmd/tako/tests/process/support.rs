@@ -191,13 +191,7 @@ impl Cluster {
     pub(crate) fn over_s3(nodes: usize, server: &S3Server, test: &str) -> Self {
         let mut cluster = Self::new(nodes);
         cluster.arguments = vec!["--store".to_owned(), server.url(test)];
-        cluster.environment = vec![
-            ("AWS_ENDPOINT", server.endpoint.clone()),
-            ("AWS_ALLOW_HTTP", "true".to_owned()),
-            ("AWS_REGION", "us-east-1".to_owned()),
-            ("AWS_ACCESS_KEY_ID", server.access_key_id.clone()),
-            ("AWS_SECRET_ACCESS_KEY", server.secret_access_key.clone()),
-        ];
+        cluster.environment = server.environment();
         cluster
     }
 

@@ -316,15 +316,15 @@ impl Default for ClusterSettings {
 /// The address of the object store, and the credentials for it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoreSettings {
-    /// `s3://bucket/prefix`, `file:///folder` or `memory:///`.
+    /// `s3://bucket/prefix`, the same with `gs://` or `az://`, `file:///folder` or `memory:///`.
     pub url: String,
     /// Address of an S3-compatible server, such as `http://localhost:9000`.
     pub endpoint: Option<String>,
     /// S3 region.
     pub region: Option<String>,
-    /// S3 key id. Without it, each process takes its credentials from its environment.
+    /// S3 key id, or Azure's account. Without it, each process takes its credentials from its environment.
     pub access_key_id: Option<String>,
-    /// S3 secret.
+    /// S3 secret, or the key of Azure's account.
     pub secret_access_key: Option<Secret>,
     /// True to put the bucket's name into the path, which most S3-compatible servers need.
     pub path_style: bool,

@@ -276,7 +276,7 @@ fn store(path: &str, value: &Value) -> Result<StoreSettings, ConfigError> {
 fn store_url(path: &str, value: &Value) -> Result<String, ConfigError> {
     let url = text(path, value)?;
     let trimmed = url.trim_end_matches('/');
-    let known = ["s3://", "file:///"]
+    let known = ["s3://", "gs://", "az://", "file:///"]
         .iter()
         .any(|scheme| trimmed.strip_prefix(scheme).is_some_and(|rest| !rest.starts_with('/')));
     if url == "memory:///" || (known && !url.contains('@')) {
@@ -286,7 +286,7 @@ fn store_url(path: &str, value: &Value) -> Result<String, ConfigError> {
     let shown = if url.contains('@') { "this".to_owned() } else { format!("`{}`", shorten(url)) };
     Err(value
         .error(path, format!("{shown} is not the address of a store"))
-        .remedy("write s3://bucket/prefix, file:///folder or memory:///"))
+        .remedy("write s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, file:///folder or memory:///"))
 }
 
 fn journal(path: &str, value: &Value) -> Result<JournalSettings, ConfigError> {

@@ -351,7 +351,7 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "deployments:",
             "store: ftp://x\ndeployments:",
-            "store: line 2, column 8: `ftp://x` is not the address of a store; write s3://bucket/prefix, file:///folder or memory:///",
+            "store: line 2, column 8: `ftp://x` is not the address of a store; write s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, file:///folder or memory:///",
         ),
         (
             "deployments:",

@@ -58,7 +58,7 @@ restore was interrupted, repeat it with the same arguments. Exit codes: tako --h
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     source: StoreArgs,
-    /// The new root: s3://BUCKET/PREFIX, file:///FOLDER or a folder
+    /// The new root: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder
     #[arg(long, value_name = "URL")]
     to: String,
     /// Restore this backup, instead of the newest steps

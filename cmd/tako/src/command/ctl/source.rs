@@ -23,7 +23,7 @@ use crate::{
 /// The arguments that name the cluster's store.
 #[derive(Debug, Args)]
 pub(super) struct StoreArgs {
-    /// The object store: s3://BUCKET/PREFIX, file:///FOLDER or a folder
+    /// The object store: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// A configuration file; its `store` is used if --store is not given
@@ -67,7 +67,7 @@ impl StoreArgs {
         let configured = file.as_ref().and_then(|file| file.cluster.store.as_ref());
         let mut settings = configured.map(StoreSettings::from).unwrap_or_default();
         if let Some(url) = &self.store {
-            settings.url.clone_from(url);
+            settings = settings.with_url(url);
         }
         if settings.url.is_empty() {
             let what = "the configuration names no store: each node has it from its arguments or, on one machine, in the \
