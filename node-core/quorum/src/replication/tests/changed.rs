@@ -25,6 +25,8 @@ struct Seen {
     /// Base and version of each Accept.
     accepted: Mutex<Vec<(Version, Version)>>,
     repaired: Mutex<Vec<Version>>,
+    /// Until then, the last replica refuses write-backs because of a newer promise.
+    barred_until: Mutex<Option<Instant>>,
 }
 
 /// Three replicas with a conditional write that saw the plain one, or did not. They show it when
@@ -36,6 +38,12 @@ async fn after_a_change(saw_it: bool, is_there: bool) -> (Fakes, Arc<Seen>, Vers
     for (n, replica) in fakes.replicas.iter().enumerate() {
         let seen = seen.clone();
         replica.answers(move |request| match request {
+            Request::Put { repair: true, .. }
+                if n == 2
+                    && Some(Instant::now()) < *seen.barred_until.lock().expect("no panic") =>
+            {
+                promised(Version { micros: ballot.micros + 1_000_000, origin: 9 })
+            }
             Request::Put { record, repair: true, .. } => {
                 seen.repaired.lock().expect("no panic").push(record.version());
                 accepted()
@@ -101,10 +109,22 @@ async fn a_write_that_a_change_missed_is_made_above_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_above_a_change_reaches_as_many_replicas_as_its_client_asked_for() {
+    for saw_it in [false, true] {
+        let (fakes, seen, _) = after_a_change(saw_it, false).await;
+        let all = Write { w: Some(3), ..write() };
+        let written = fakes.serving.put(&all, LONG).await.expect("all are there");
+        assert_eq!(*seen.repaired.lock().expect("no panic"), [written.version; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_only_promised_something_newer_is_not_one_of_those_asked_for() {
     let (fakes, seen, _) = after_a_change(false, false).await;
+    let until = Instant::now() + Duration::from_secs(1);
+    *seen.barred_until.lock().expect("no panic") = Some(until);
     let all = Write { w: Some(3), ..write() };
-    let written = fakes.serving.put(&all, LONG).await.expect("all are there");
-    assert_eq!(*seen.repaired.lock().expect("no panic"), [written.version; 3]);
+    fakes.serving.put(&all, LONG).await.expect("the promise stops it for a moment only");
+    assert!(until <= Instant::now(), "it was acknowledged while a replica lacked it");
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,15 +13,11 @@ use tako_flatbuf::Record;
 use tako_types::{Version, limits::CHANGE_TRIES_MAX};
 use tokio::time::{sleep, timeout_at};
 
-use super::{
-    OVERTAKEN, RetryPolicy, VersionSource, Write, Written,
-    count::{AckCount, WriteOutcome},
-};
+use super::{BARRED_PAUSE, OVERTAKEN, RetryPolicy, Write, Written, WrittenBack};
 use crate::replication::{
     QuorumClient, RequestError,
     change::{AcceptOutcome, MajorityRecord, PAUSE_MIN, PromiseRound, give_way},
-    quorum::OnNewer,
-    request_context::RequestContext,
+    request_context::{Halt, RequestContext},
 };
 
 /// The write as it was sent when it met the conditional one.
@@ -74,7 +70,10 @@ impl QuorumClient {
                     below = below.max(held.version());
                     let root = held.record.as_ref().and_then(Record::root);
                     if root.is_some_and(|root| own.contains(&root)) {
-                        if self.stays(&held, write, &context).await {
+                        if let Some(record) = &held.record
+                            && self.stays(&held, write, &context).await
+                        {
+                            self.reach_level(context, record, write).await?;
                             return Ok(Written { version: held.version(), won: false });
                         }
                         continue;
@@ -85,7 +84,7 @@ impl QuorumClient {
                         .await?
                     {
                         AcceptOutcome::Done => {
-                            self.reach_level(&context, &record, write).await?;
+                            self.reach_level(context, &record, write).await?;
                             return Ok(Written { version: ballot, won: true });
                         }
                         AcceptOutcome::ByNone { highest } => below = below.max(highest),
@@ -121,23 +120,24 @@ impl QuorumClient {
                 .is_ok_and(|found| found.is_some_and(|it| held.version() <= it.version()))
     }
 
-    /// Brings a record that a majority took to as many replicas as the client asked for.
+    /// Brings a record that a majority took to as many replicas as the client asked for. A replica that has only
+    /// promised something newer does not count, because it still shows its older record.
     async fn reach_level(
         &self,
-        context: &RequestContext,
+        mut context: RequestContext,
         record: &Record,
         write: &Write,
     ) -> Result<(), RequestError> {
         if write.w.is_none() {
             return Ok(());
         }
-        let how = (VersionSource::WriteBack, OnNewer::Settles);
-        match self.send_until_votes_count(context, record, write.w.into(), how).await {
-            WriteOutcome::TooFew(few) => Err(few.into_write_error()),
-            WriteOutcome::InDoubt(AckCount { got, need }) => {
-                Err(RequestError::TooFewAcks { got, need, reason: OVERTAKEN.to_owned() })
+        loop {
+            match self.write_back(&context, record, write.w.into()).await {
+                Ok(WrittenBack::Done | WrittenBack::Overtaken) => return Ok(()),
+                Ok(WrittenBack::Barred) => sleep(BARRED_PAUSE).await,
+                Err(Halt::LayoutChanged) => context = context.begin_again(&self.replica_client)?,
+                Err(Halt::Failed(error)) => return Err(error),
             }
-            _ => Ok(()),
         }
     }
 }
