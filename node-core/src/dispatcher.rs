@@ -124,8 +124,10 @@ impl Dispatcher {
                 if state.state == NodeState::Draining {
                     self.snapshotter.hurry_for_a_stop();
                 }
-                self.replica.on_gossip(state).await?;
-                Ok(Response::Gossip(self.gossip_state()))
+                let reader = self.replica.on_gossip(state).await?;
+                let (mut own, client) = (self.gossip_state(), self.replica_client());
+                client.membership.add_lists(&mut own, reader, &client.config.current());
+                Ok(Response::Gossip(own))
             }
             Request::ForceStep { partition } => {
                 self.replica.owned(partition)?;
@@ -162,7 +164,7 @@ impl Dispatcher {
         changed.map(Response::Change).map_err(RequestError::of_change)
     }
 
-    /// The state that this node reports by gossip.
+    /// The state that this node reports by gossip, without its lists of other nodes.
     #[must_use]
     pub fn gossip_state(&self) -> GossipState {
         let me = self.replica.engine().node();

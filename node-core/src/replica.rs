@@ -198,7 +198,7 @@ impl Replica {
             Request::Configuration { above } => {
                 let current = self.config.current();
                 let document = (current.epoch.number > above).then(|| current.encode().into());
-                Ok(Response::Configuration { document })
+                Ok(Response::Configuration { document, coordinators: self.config.coordinators() })
             }
             Request::Health => Ok(Response::Health { state: self.state() }),
             Request::Standing { from } => Ok(Response::Standing(self.standing(from).await)),

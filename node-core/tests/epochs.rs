@@ -140,9 +140,10 @@ impl Service for Informed {
                     let (node, incarnation) = (self.0.clone(), Incarnation(1));
                     Ok(Response::Hello { cluster: Some(ClusterId(7)), node, incarnation })
                 }
-                Request::Configuration { .. } => {
-                    Ok(Response::Configuration { document: Some(write_both().encode().into()) })
-                }
+                Request::Configuration { .. } => Ok(Response::Configuration {
+                    document: Some(write_both().encode().into()),
+                    coordinators: Vec::new(),
+                }),
                 _ => Err(RpcError::unavailable("not in the script")),
             }
         })
@@ -185,6 +186,7 @@ async fn a_replica_behind_a_proxys_epoch_gets_it_from_a_node_that_told_it_has_it
         http_port: 0,
         disk_fault: None,
         store_fault: None,
+        brief: None,
     };
     calls.handle(Request::Gossip(told)).await.expect("taken in");
     assert_eq!(replica_client.config.epoch().number, 1, "to be told of it is not to have it");

@@ -86,6 +86,8 @@ pub(crate) struct Copies {
     hybrid: Option<Hybrid>,
     /// Bytes that copies leave to the hybrid cache, even before it has taken them.
     promised: AtomicU64,
+    /// Room in the hybrid cache that other programs' files could use.
+    for_files: AtomicU64,
     /// For each table without a copy, the number of recent reads.
     asked: Mutex<HashMap<String, u32>>,
     /// The open states, oldest first.
@@ -119,6 +121,7 @@ impl Copies {
             files: RwLock::default(),
             hybrid,
             promised: AtomicU64::new(0),
+            for_files: AtomicU64::new(0),
             asked: Mutex::default(),
             in_use: Mutex::default(),
             state_opened: Notify::new(),

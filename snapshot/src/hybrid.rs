@@ -1,9 +1,10 @@
 //! The hybrid cache: ranges of tables that have no whole copy, in foyer's memory and on the node's disk.
+//! Each version of another program's file counts as such a table (`file_cache.rs`).
 //!
 //! Invariants:
 //! - An entry is named by a table and a range, and tables never change. So no entry can be stale, although foyer
 //!   may lose or bring back any of them.
-//! - Only reads inside [`keeping`] add entries, so scans and compactions evict nothing. A hit writes nothing.
+//! - Of tables, only reads inside [`keeping`] add entries, so scans and compactions evict nothing. A hit writes nothing.
 //! - The node needs none of it. While the cache opens, and after its disk failed, reads go to the store.
 //!
 //! Its size: `copies/share.rs`. Reasons: docs/decisions/0017-tables-on-disk.md.

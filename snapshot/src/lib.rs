@@ -19,6 +19,7 @@ mod compact;
 mod compaction_pause;
 mod copies;
 mod error;
+mod file_cache;
 mod filter;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
@@ -41,6 +42,7 @@ mod upkeep;
 mod writer;
 
 pub use error::SnapshotError;
+pub use file_cache::{CachedFiles, FILE_BLOCK_BYTES};
 pub use maintain::Rest;
 pub use merge::MergeFn;
 pub use merge_memory::writing_bytes;

@@ -28,6 +28,7 @@ use crate::{
     clock::StoreClock,
     compaction_pause::Hold,
     copies::{Copies, Place},
+    file_cache::FileStores,
     hybrid::Hybrid,
     merge::RecordMerge,
     settings,
@@ -102,6 +103,14 @@ impl Default for SnapshotOptions {
     }
 }
 
+impl SnapshotOptions {
+    /// A closed hybrid cache, if there is a disk for it.
+    pub(crate) fn hybrid(&self) -> Option<Hybrid> {
+        let (folder, _) = self.cache_disk.as_ref()?;
+        Some(Hybrid::new(folder.join("hybrid"), self.cache_memory_bytes / HYBRID_MEMORY_PART))
+    }
+}
+
 /// One state of a partition's snapshot, as announced after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Checkpoint {
@@ -134,6 +143,7 @@ pub(crate) struct Shared {
     pub(crate) merge: Arc<RecordMerge>,
     pub(crate) cache: Arc<dyn DbCache>,
     pub(crate) copies: Arc<Copies>,
+    pub(crate) files: FileStores,
     /// Stops the task that copies tables.
     copying: CancellationToken,
     pub(crate) tables: KnownTables,
@@ -182,10 +192,7 @@ impl Snapshots {
                 (None, Some((folder, bytes))) => Place::Folder(folder.join("tables"), *bytes),
                 (None, None) => Place::None,
             };
-            let hybrid = options.cache_disk.as_ref().filter(|_| store.folder().is_none());
-            let hybrid = hybrid.map(|(folder, _)| {
-                Hybrid::new(folder.join("hybrid"), options.cache_memory_bytes / HYBRID_MEMORY_PART)
-            });
+            let hybrid = store.folder().is_none().then(|| options.hybrid()).flatten();
             let (copies, wanted) = Copies::open(place, hybrid);
             let cache = cache::open(options.cache_memory_bytes, options.metadata_bytes);
             let closing = CancellationToken::new();
@@ -197,6 +204,7 @@ impl Snapshots {
                 merge: Arc::new(RecordMerge(merge)),
                 cache,
                 copies,
+                files: FileStores::default(),
                 copying: closing.child_token(),
                 tables: KnownTables::default(),
                 tasks: TaskTracker::new(),
@@ -215,14 +223,7 @@ impl Snapshots {
             }
             let shared = Arc::new(shared);
             if shared.copies.hybrid().is_some() {
-                let (all, node) = (shared.options.metadata_bytes, Arc::downgrade(&shared));
-                let memory = move || {
-                    (all, all.saturating_sub(node.upgrade().map_or(0, |it| it.tables.bytes())))
-                };
-                let run = shared.copies.clone().share_disk(memory);
-                let sharing = shared.copying.clone().run_until_cancelled_owned(run);
-                // Reads wait for the cache's threads, which get the priority of this task.
-                shared.options.upkeep.spawn_urgent(&shared.tasks, sharing);
+                shared.share_disk(shared.copies.clone());
             }
             Ok(Arc::new(Self { shared }))
         })
@@ -310,19 +311,19 @@ impl Snapshots {
     /// Memory that filters, indexes and the hybrid cache take.
     #[must_use]
     pub fn metadata_bytes(&self) -> usize {
-        self.shared.tables.bytes() + self.shared.copies.hybrid().map_or(0, Hybrid::memory_bytes)
+        self.shared.tables.bytes() + self.shared.hybrid().map_or(0, Hybrid::memory_bytes)
     }
 
     /// Bytes of the disk that the hybrid cache has; 0 while it is closed.
     #[must_use]
     pub fn hybrid_bytes(&self) -> u64 {
-        self.shared.copies.hybrid().map_or(0, Hybrid::open_bytes)
+        self.shared.hybrid().map_or(0, Hybrid::open_bytes)
     }
 
     /// Number of reads that the hybrid cache answered instead of the store.
     #[must_use]
     pub fn hybrid_hits(&self) -> u64 {
-        self.shared.copies.hybrid().map_or(0, Hybrid::hits)
+        self.shared.hybrid().map_or(0, Hybrid::hits)
     }
 
     /// Bytes of the tables that are copied to the disk.
@@ -371,7 +372,7 @@ impl Snapshots {
         if tokio::time::timeout(CLOSE_DEADLINE, self.shared.tasks.wait()).await.is_err() {
             tracing::warn!("snapshot tasks did not end within {CLOSE_DEADLINE:?}");
         }
-        if let Some(hybrid) = self.shared.copies.hybrid() {
+        if let Some(hybrid) = self.shared.hybrid() {
             hybrid.close().await;
         }
     }
@@ -384,6 +385,20 @@ impl Drop for Shared {
 }
 
 impl Shared {
+    /// Starts the task that keeps a hybrid cache open at its size.
+    pub(crate) fn share_disk(self: &Arc<Self>, copies: Arc<Copies>) {
+        let (all, node) = (self.options.metadata_bytes, Arc::downgrade(self));
+        let memory =
+            move || (all, all.saturating_sub(node.upgrade().map_or(0, |it| it.tables.bytes())));
+        let sharing = self.copying.clone().run_until_cancelled_owned(copies.share_disk(memory));
+        // Reads wait for the cache's threads, which get the priority of this task.
+        self.options.upkeep.spawn_urgent(&self.tasks, sharing);
+    }
+
+    fn hybrid(&self) -> Option<&Hybrid> {
+        self.copies.hybrid().or_else(|| self.files.disk.get()?.hybrid())
+    }
+
     /// Waits for the memory to read a block of this stored length, and to decompress it.
     pub(crate) async fn share_for_block(&self, stored_bytes: u64) -> Share {
         let bytes = usize::try_from(2 * stored_bytes).unwrap_or(usize::MAX);

@@ -10,6 +10,8 @@ use tako_types::config::Published;
 pub(crate) struct Document {
     pub(crate) published: Published,
     pub(crate) bytes: Bytes,
+    /// [`Published::digest_of`] these bytes.
+    pub(crate) digest: String,
 }
 
 impl Document {
@@ -28,7 +30,7 @@ impl Document {
 
 pub(crate) fn into_document(published: Published) -> Arc<Document> {
     let bytes = Bytes::from(published.encode());
-    Arc::new(Document { published, bytes })
+    Arc::new(Document { published, digest: Published::digest_of(&bytes), bytes })
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

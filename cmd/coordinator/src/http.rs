@@ -7,7 +7,7 @@ mod update;
 use axum::{
     Json, Router,
     extract::{DefaultBodyLimit, Query, State},
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, StatusCode, Uri, header},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
@@ -36,8 +36,12 @@ pub(crate) fn router(shared: Shared) -> Router {
         .with_state(shared)
 }
 
-async fn configuration(State(shared): State<Shared>, headers: HeaderMap) -> Response {
+async fn configuration(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     let document = shared.document.borrow().clone();
+    // The `ETag` would not do for processes, because it does not cover the cluster's id.
+    if uri.query().and_then(|query| query.strip_prefix("known=")) == Some(&document.digest) {
+        return StatusCode::NO_CONTENT.into_response();
+    }
     let known = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
     let about = [
         (

@@ -23,12 +23,13 @@ mod share;
 mod spool;
 mod stream;
 mod trough;
+mod value_cache;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tako_flatbuf::Certificates;
-use tako_node_core::replication::{OpenWrite, QuorumClient, RequestError, Write, Written};
+use tako_flatbuf::{Certificates, Record};
+use tako_node_core::replication::{OpenWrite, QuorumClient, Read, RequestError, Write, Written};
 use tako_segments::Segments;
 use tako_types::ErrorKind;
 
@@ -36,10 +37,11 @@ pub use access::{Access, Scope, TokensError, digest_of};
 pub use events::{EVENTS_MAX, Event, EventLog, EventPage, LogLevel};
 pub use failed_writes::FailedWrites;
 pub use guard::{CLUSTER_HEADER, Hosts, guarded};
-pub use http::{event_routes, metrics};
+pub use http::{Profiler, WeightOrder, event_routes, metrics};
 pub use memcached::{listen_for_memcached, serve_memcached, serve_memcached_on_threads};
 pub use server::serve;
 pub use trough::{TroughListeners, serve_trough};
+pub use value_cache::ValueCache;
 #[cfg(any(test, feature = "testing"))]
 pub use {http::fuzz, memcached::fuzz as memcached_fuzz};
 
@@ -73,6 +75,12 @@ pub struct GatewayOptions {
     pub failed_writes: Option<Arc<FailedWrites>>,
     /// Runs SQL. `None` sends all SQL to other nodes.
     pub segments: Option<Arc<Segments>>,
+    /// Keeps long values, so that nodes need not send them again.
+    pub value_cache: Option<Arc<ValueCache>>,
+    /// Takes the orders of `PUT /admin/claim`; `None` in a process that holds no partitions.
+    pub weight_orders: Option<tokio::sync::mpsc::Sender<WeightOrder>>,
+    /// Makes the profiles of `/debug/pprof/profile`.
+    pub profiler: Option<Profiler>,
 }
 
 impl Default for GatewayOptions {
@@ -93,6 +101,9 @@ impl Default for GatewayOptions {
             may_use_io_uring: true,
             failed_writes: None,
             segments: None,
+            value_cache: None,
+            weight_orders: None,
+            profiler: None,
         }
     }
 }
@@ -143,6 +154,18 @@ impl Gateway {
     /// The time that a client's request may take.
     fn deadline(&self) -> std::time::Duration {
         self.serving.replica_client().config.current().config.cluster.request_deadline
+    }
+
+    /// Makes a client's read.
+    async fn get(
+        &self,
+        read: &Read,
+        deadline: std::time::Duration,
+    ) -> Result<Option<Record>, RequestError> {
+        match &self.options.value_cache {
+            None => self.serving.get_with_retries(read, deadline).await,
+            Some(cache) => Box::pin(cache.get(&self.serving, read, deadline)).await,
+        }
     }
 
     /// Makes a client's plain write within `request_deadline`. Keeps it for later if it failed.

@@ -43,7 +43,7 @@ impl Gateway {
     ) -> Result<(Option<Record>, Share), RequestError> {
         let (mut share, mut until) = (Share::default(), None);
         loop {
-            let record = self.serving.get_with_retries(read, self.deadline()).await?;
+            let record = self.get(read, self.deadline()).await?;
             let bytes = copies * record.as_ref().map_or(0, |record| record.bytes().len());
             if self.budget().try_grow(&mut share, bytes) {
                 return Ok((record, share));

@@ -3,7 +3,7 @@
 use crate::words::words;
 
 /// Each command's name, then its forms and their effects.
-pub const COMMANDS: [(&str, &str); 14] = [
+pub const COMMANDS: [(&str, &str); 15] = [
     (
         "CONNECT",
         "CONNECT segment…            use these segments; quote an id that has spaces\n\
@@ -28,6 +28,10 @@ pub const COMMANDS: [(&str, &str); 14] = [
     (
         "INFILE",
         "INFILE file                 run a file; if it has only SQL, it is stored whole or not at all",
+    ),
+    (
+        "IMPORT",
+        "IMPORT file table [option=value…]\n                            load CSV or ndjson, whole or not at all; a new table is created",
     ),
     (
         "EXPORT",
@@ -85,6 +89,7 @@ pub fn translated(command: &str) -> Result<String, String> {
             format!("SHOW CREATE ALL {rest}")
         }
         (".read", [_, ..]) => format!("INFILE {rest}"),
+        (".import", [file, _]) if !file.starts_with('-') => format!("IMPORT {rest}"),
         (".mode", [format @ ("csv" | "json")]) => format!("FORMAT {format}"),
         (".mode", ["table" | "box" | "column"]) => "FORMAT TABLE".to_owned(),
         (".help", []) => "HELP".to_owned(),
@@ -101,7 +106,7 @@ pub fn translated(command: &str) -> Result<String, String> {
         _ => {
             return Err(format!(
                 "{command} is not available; of sqlite3's commands, the shell has .tables, .schema [PATTERN], \
-                 .read FILE, .mode csv|json|table, .headers on, .bail on, .help and .quit"
+                 .read FILE, .import FILE TABLE, .mode csv|json|table, .headers on, .bail on, .help and .quit"
             ));
         }
     })

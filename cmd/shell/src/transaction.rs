@@ -254,7 +254,7 @@ mod tests {
             ("BEGIN;\nBEGIN;", "open already"),
             ("SAVEPOINT s;\nRELEASE s /* open\nDELETE FROM t;", "one savepoint"),
             ("BEGIN;\nPRAGMA foreign_keys=OFF;", "before BEGIN"),
-            ("DELETE FROM t;\n.import a.csv t", "not available"),
+            ("DELETE FROM t;\n.once a.csv", "not available"),
         ] {
             let error = of_file(text).expect_err(text);
             assert!(error.line == Some(2) && error.text.contains(says), "{text}: {error:?}");

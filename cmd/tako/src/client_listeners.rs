@@ -9,10 +9,12 @@ use std::{
 use bytes::Bytes;
 use tako_flatbuf::Listener;
 use tako_gateway::{
-    EventLog, FailedWrites, Gateway, GatewayOptions, TroughListeners, serve_memcached_on_threads,
+    EventLog, FailedWrites, Gateway, GatewayOptions, TroughListeners, ValueCache, WeightOrder,
+    serve_memcached_on_threads,
 };
 use tako_node_core::replication::QuorumClient;
 use tako_segments::Segments;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::{failure::Failure, security::Security, sql_worker::worker_threads};
@@ -33,6 +35,10 @@ pub(crate) struct ClientListeners {
     pub(crate) failed_writes: Option<Arc<FailedWrites>>,
     /// Runs SQL on this node. A proxy has none, and sends SQL to nodes.
     pub(crate) segments: Option<Arc<Segments>>,
+    /// A proxy's cache of long values (`--cache`).
+    pub(crate) value_cache: Option<Arc<ValueCache>>,
+    /// Takes the orders of `PUT /admin/claim` at a node.
+    pub(crate) weight_orders: Option<mpsc::Sender<WeightOrder>>,
 }
 
 /// Opens the file of `--failed-writes`. This happens before anything else starts.
@@ -107,6 +113,9 @@ impl ClientListeners {
             spool: self.spool,
             failed_writes: self.failed_writes,
             segments: self.segments,
+            value_cache: self.value_cache,
+            weight_orders: self.weight_orders,
+            profiler: Some(crate::profile::profile),
             ..GatewayOptions::default()
         };
         let port = self.http.as_ref().and_then(|it| it.address().rsplit_once(':')?.1.parse().ok());

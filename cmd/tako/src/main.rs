@@ -27,6 +27,7 @@ mod low_priority;
 mod old_names;
 mod otlp;
 mod panics;
+mod profile;
 mod security;
 mod signals;
 #[cfg(any(test, feature = "sim"))]

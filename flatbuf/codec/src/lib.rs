@@ -23,14 +23,17 @@ mod siblings;
 
 pub use error::{RecordError, RpcError, WireError};
 pub use message::{
-    AuditAnswer, CallHead, ChangeOutcome, Condition, Edit, GossipState, JournalScrub, Listing,
-    ListingQuery, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip, PartitionScrub,
-    PartitionStanding, PrepareOutcome, PutOutcome, Request, RequestClass, Response,
+    AuditAnswer, Brief, CallHead, ChangeOutcome, Condition, Edit, GossipState, JournalScrub,
+    Listing, ListingQuery, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip,
+    PartitionScrub, PartitionStanding, PrepareOutcome, PutOutcome, Request, RequestClass, Response,
     SCRUB_TEXT_BYTES_MAX, ScrubOrder, ScrubReport, Standing, StatAnswer, StepAnnouncement,
     TailEntry, decode_hot_keys, encode_hot_keys,
 };
 pub use record::{Marks, Prefix, Record, RecordHead, merge, merge_encoded, stamp};
-pub use segment::{DroppedPart, SEGMENT_INDEX_FLAG, SegmentHead, SegmentIndex, SegmentPart};
+pub use segment::{
+    DroppedPart, PromotedFile, SEGMENT_INDEX_FLAG, SegmentFile, SegmentHead, SegmentIndex,
+    SegmentPart,
+};
 pub use siblings::{Seen, Sibling, Siblings, StoreOrder};
 
 /// Messages as frames, for the transport.

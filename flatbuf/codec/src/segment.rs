@@ -2,10 +2,13 @@
 //!
 //! The pages stay compressed here; `tako-segments` packs and unpacks them.
 
+mod file;
+
 use bytes::Bytes;
 use flatbuffers::{FlatBufferBuilder, Follow, Push, Vector, VerifierOptions, WIPOffset};
 use tako_types::limits::{RECORD_BYTES_MAX, SEGMENT_WRITERS_MAX};
 
+pub use self::file::{PromotedFile, SegmentFile};
 use crate::{
     error::WireError,
     generated::segment::{
@@ -39,6 +42,8 @@ pub struct SegmentHead {
     pub dropped: Vec<DroppedPart>,
     /// True if a client of Trough's interface writes it, so that no other may delete it there.
     pub is_provisioned: bool,
+    /// The SQLite file of this segment's name in an object store, if one is known.
+    pub file: Option<Box<SegmentFile>>,
 }
 
 /// A record that holds pages of a segment, or an index of such records. It never changes.
@@ -81,6 +86,18 @@ pub struct SegmentIndex {
 const PARTS_MAX: usize = 1 << 16;
 
 impl SegmentHead {
+    /// The file that has all pages of this segment, if it is not an ordinary one.
+    #[must_use]
+    pub fn backing_file(&self) -> Option<&SegmentFile> {
+        self.file.as_deref().filter(|file| file.holds_pages)
+    }
+
+    /// Length of the database.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        u64::from(self.page_bytes) * u64::from(self.page_count)
+    }
+
     /// Writes the value of the record.
     #[must_use]
     pub fn encode(&self) -> Bytes {
@@ -94,12 +111,15 @@ impl SegmentHead {
         let column = |of: fn(&(u64, u64)) -> u64| self.writers.iter().map(of).collect::<Vec<_>>();
         let numbers: Vec<u32> = self.pages.iter().map(|(number, _)| *number).collect();
         let mut builder = FlatBufferBuilder::with_capacity(256 + 8 * ends.len() + length);
+        // Earlier releases would find a database without pages. They refuse a head with one commit too many.
+        let mut commits = column(|writer| writer.1);
+        commits.extend(self.backing_file().map(|_| 0));
         let args = SegmentTableArgs {
             life: self.life,
             page_bytes: self.page_bytes,
             page_count: self.page_count,
             writers: Some(builder.create_vector(&column(|writer| writer.0))),
-            commits: Some(builder.create_vector(&column(|writer| writer.1))),
+            commits: Some(builder.create_vector(&commits)),
             page_numbers: Some(builder.create_vector(&numbers)),
             page_ends: Some(builder.create_vector(&ends)),
             page_data: Some(builder.create_vector::<u8>(&data)),
@@ -111,6 +131,7 @@ impl SegmentHead {
             is_provisioned: self.is_provisioned,
             part_is_index: some_column(&mut builder, &self.parts, |part| part.is_index),
             dropped_is_index: some_column(&mut builder, &self.dropped, |part| part.is_index),
+            file: self.file.as_ref().map(|file| file.write(&mut builder)),
         };
         let root = SegmentTable::create(&mut builder, &args);
         builder.finish(root, None);
@@ -127,7 +148,9 @@ impl SegmentHead {
             .map_err(|error| WireError::Malformed { reason: error.to_string() })?;
         let (writers, commits) = (table.writers(), table.commits());
         let (numbers, ends) = (table.page_numbers(), table.page_ends());
-        if writers.len() != commits.len() || SEGMENT_WRITERS_MAX < writers.len() {
+        let file = table.file().map(SegmentFile::read).transpose()?.map(Box::new);
+        let extra = usize::from(file.as_ref().is_some_and(|file| file.holds_pages));
+        if writers.len() + extra != commits.len() || SEGMENT_WRITERS_MAX < writers.len() {
             return Err(WireError::Field { field: "writers" });
         }
         if numbers.len() != ends.len() {
@@ -167,6 +190,7 @@ impl SegmentHead {
             parts: parts.map(part).collect(),
             dropped: dropped.collect(),
             is_provisioned: table.is_provisioned(),
+            file,
         })
     }
 }
@@ -262,6 +286,31 @@ mod tests {
             ],
             dropped: vec![DroppedPart { id: 4, micros: 99, is_index: true }],
             is_provisioned: true,
+            file: None,
+        }
+    }
+
+    fn head_of_a_file(holds_pages: bool) -> SegmentHead {
+        let file = SegmentFile {
+            root: "s3://b/crawls".into(),
+            path: "1/a.sqlite".into(),
+            tag: "e3".into(),
+            modified_seconds: 11,
+            content: 12,
+            holds_pages,
+            promoted: vec![PromotedFile { digest: 13, bytes: 14, content: 15 }],
+        };
+        SegmentHead { file: Some(file.into()), ..head() }
+    }
+
+    #[test]
+    fn earlier_releases_refuse_a_head_only_if_a_file_holds_its_pages() {
+        golden::check("segment_file.hex", &head_of_a_file(true).encode());
+        for holds_pages in [true, false] {
+            let bytes = head_of_a_file(holds_pages).encode();
+            assert_eq!(SegmentHead::decode(&bytes).expect("a head"), head_of_a_file(holds_pages));
+            let table = flatbuffers::root::<SegmentTable<'_>>(&bytes).expect("a table");
+            assert_eq!(table.writers().len() != table.commits().len(), holds_pages);
         }
     }
 
@@ -292,7 +341,7 @@ mod tests {
 
     #[test]
     fn no_cut_or_flipped_byte_makes_a_decoder_panic() {
-        for bytes in [head().encode(), index().encode()] {
+        for bytes in [head().encode(), head_of_a_file(true).encode(), index().encode()] {
             for at in 0..bytes.len() {
                 let mut flipped = bytes.to_vec();
                 flipped[at] ^= 0x55;

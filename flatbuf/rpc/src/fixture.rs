@@ -72,7 +72,7 @@ impl Service for Probe {
                 }
                 Request::Configuration { above } => {
                     tokio::time::sleep(Duration::from_millis(above)).await;
-                    Ok(Response::Configuration { document: None })
+                    Ok(Response::Configuration { document: None, coordinators: Vec::new() })
                 }
                 Request::ForceStep { .. } => Err(RpcError::stale_epoch(head.epoch)),
                 _ => Err(RpcError::new(ErrorKind::Invalid, "not here")),

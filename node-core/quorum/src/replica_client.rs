@@ -261,7 +261,9 @@ impl ReplicaClient {
             let current = self.config.current();
             let request = Request::Configuration { above: current.epoch.number };
             let answer = self.remote(&current, node, CALL_DEADLINE, &request).await;
-            let Ok(Response::Configuration { document: Some(document) }) = answer else { return };
+            let Ok(Response::Configuration { document: Some(document), .. }) = answer else {
+                return;
+            };
             let mut fetched = self.fetched.lock().await;
             if fetched.0 == document && fetched.1 <= self.config.epoch().number {
                 return;

@@ -9,7 +9,7 @@
 //! its ticket.
 
 mod cursors;
-mod export;
+pub(crate) mod export;
 mod pipeline;
 mod sender;
 mod service;
@@ -20,8 +20,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tako_sqlite::Script;
 
-pub(crate) use self::cursors::Cursors;
-use crate::{SegmentError, SegmentId, many::PartitionTask};
+pub(crate) use self::{cursors::Cursors, sender::send_task};
+use crate::{SegmentError, SegmentId, files::FileTask, many::PartitionTask};
 
 /// Shortest time for which a node keeps a result that nobody asks for.
 const CURSOR_LIFE: Duration = Duration::from_secs(60);
@@ -59,6 +59,8 @@ pub(crate) enum Task {
     Busiest(String),
     /// Ends the script with this ticket.
     Cancel(u64),
+    /// Works with the files of the setting `files`.
+    File(Box<FileTask>),
 }
 
 impl Call {

@@ -20,7 +20,7 @@ use std::{sync::Arc, time::Duration};
 
 use tako_flatbuf::SegmentHead;
 use tako_node_core::replication::{FirstRound, QuorumClient};
-use tako_sqlite::Script;
+use tako_sqlite::{Script, ScriptError};
 use tako_types::Version;
 use tokio::{
     sync::mpsc,
@@ -37,7 +37,8 @@ pub(crate) use self::{
     turn::Turn,
 };
 use crate::{
-    Answer, Rows, SegmentError, SegmentId, Segments, TRIES, load, runs::Load, upkeep::Upkeep,
+    Answer, Rows, SegmentError, SegmentId, Segments, TRIES, files::on_one_file, load, runs::Load,
+    upkeep::Upkeep,
 };
 
 /// Most scripts that wait for a segment. More are refused.
@@ -80,10 +81,24 @@ impl Segments {
         id: &SegmentId,
         script: Script,
     ) -> Result<Answer, SegmentError> {
+        if self.is_cold(client, id) {
+            return match self.read_here(client, id, Script { is_read_only: true, ..script }).await {
+                Err(SegmentError::Script(ScriptError::Writes) | SegmentError::NotFound) => {
+                    Err(SegmentError::Cold)
+                }
+                read => read,
+            };
+        }
+        if script.is_vacuum() {
+            return Box::pin(self.vacuum(client, id, script)).await;
+        }
         self.activity.count(id);
-        let (job, sender) = Job::new(script);
-        self.enqueue(client, id, Waiter::Script(job))?;
-        sender.answer().await
+        on_one_file(client, script, |script| async move {
+            let (job, sender) = Job::new(script);
+            self.enqueue(client, id, Waiter::Script(job))?;
+            sender.answer().await
+        })
+        .await
     }
 
     /// Sends a script or a transaction to the task that writes the segment. Starts the task if there is none.

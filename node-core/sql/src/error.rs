@@ -31,6 +31,17 @@ pub enum SegmentError {
     /// Too few replicas answer, or the load is too high. Nothing was changed.
     #[error("{0}")]
     Unavailable(String),
+    /// The configuration forbids writes of this segment.
+    #[error(
+        "this segment may only be read, because its id matches files.cold in the configuration"
+    )]
+    Cold,
+    /// The file that backs the segment was replaced while it was read. Nothing was changed.
+    #[error("the segment's file was replaced meanwhile; retry")]
+    FileReplaced,
+    /// A file and its segment both have data that the other lacks.
+    #[error("{0}")]
+    Conflict(String),
     /// The change may have happened.
     #[error("outcome unknown: {0}")]
     Unknown(String),

@@ -1,10 +1,10 @@
 //! The pages of one version of a segment.
 //!
 //! All pages of a short database are in memory, compressed. A long one has only its newest pages and the
-//! inner pages of its B-trees there. The others are *far*: in parts that an index names, or in an uploaded
-//! file. They are read when they are needed.
+//! inner pages of its B-trees there. The others are *far*: in parts that an index names, in an uploaded
+//! file, or in a file of an object store. They are read when they are needed.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -21,10 +21,12 @@ use tokio::time::timeout;
 use crate::{
     SegmentError, SegmentId, SqliteFile, deadline,
     file::BlankFile,
+    files::StoredFile,
     head::pack,
     off_the_runtime,
     parts::{self, AT_ONCE, Packed},
     pool::WHOLE_BYTES_MAX,
+    work_on_pages,
 };
 
 /// Parts that stay in memory after they were read, because the next pages are often in them too.
@@ -48,6 +50,7 @@ pub(crate) struct Image {
 enum Far {
     Parts(FarParts),
     File(SqliteFile),
+    Stored(StoredFile),
 }
 
 /// The compressed pages of a part.
@@ -96,6 +99,9 @@ impl Image {
         if SEGMENT_BYTES_MAX < image.bytes() {
             return Err(ScriptError::Damaged("its length is impossible".into()).into());
         }
+        if let Some(file) = StoredFile::of(client, id, head) {
+            return Ok(Some(Self { far: Some(Arc::new(Far::Stored(file))), ..image }));
+        }
         let read = head.parts.iter().rev().map(async |part| {
             Ok::<_, SegmentError>(match part.is_index {
                 false => parts::read_pages(client, id, part.id).await?.map(|pages| (pages, vec![])),
@@ -138,7 +144,7 @@ impl Image {
         client: &QuorumClient,
         head: &SegmentHead,
     ) -> Result<Share, SegmentError> {
-        let bytes = u64::from(head.page_bytes) * u64::from(head.page_count);
+        let bytes = head.bytes();
         let near =
             head.parts.iter().filter(|part| !part.is_index).map(|part| u64::from(part.bytes));
         let bytes = if bytes <= WHOLE_BYTES_MAX { 3 * bytes } else { near.sum() };
@@ -179,11 +185,16 @@ impl Image {
         self.far.is_none()
     }
 
+    /// True if its pages are in a file of an object store.
+    pub(crate) fn is_stored_file(&self) -> bool {
+        matches!(self.far.as_deref(), Some(Far::Stored(_)))
+    }
+
     /// Numbers of the far pages.
     pub(crate) fn far_numbers(&self) -> Vec<u32> {
         match self.far.as_deref() {
             None => Vec::new(),
-            Some(Far::File(_)) => (1..=self.count).collect(),
+            Some(Far::File(_) | Far::Stored(_)) => (1..=self.count).collect(),
             Some(Far::Parts(far)) => {
                 (0..).zip(&far.places).filter(|(_, place)| **place != 0).map(|it| it.0).collect()
             }
@@ -192,7 +203,18 @@ impl Image {
 
     /// The image with all its pages in memory.
     pub(crate) async fn load(mut self) -> Result<Self, SegmentError> {
-        let pages = self.packed_by_parts(self.far_numbers()).await?;
+        let pages = match self.far.as_deref() {
+            Some(Far::Stored(file)) => {
+                let pages = file.pages().await?.into_iter();
+                let packed = || {
+                    pages
+                        .map(|(number, page)| Ok::<_, SegmentError>((number, pack(&page)?)))
+                        .collect()
+                };
+                work_on_pages::<Result<_, _>>(self.bytes() as usize, packed).await??
+            }
+            _ => self.packed_by_parts(self.far_numbers()).await?,
+        };
         self.pages.extend(pages);
         self.far = None;
         Ok(self)
@@ -220,6 +242,10 @@ impl Image {
             match self.far.as_deref() {
                 None => {}
                 Some(Far::File(_)) => in_file.push(*number),
+                Some(Far::Stored(file)) => {
+                    let page = file.pages_at(*number, &mut (0..0)).await?.remove(number);
+                    found.extend(page.map(|page| pack(&page)).transpose()?.map(|it| (*number, it)));
+                }
                 Some(Far::Parts(far)) => {
                     let Some(place) = far.place(*number) else { continue };
                     let part = far.read(place).await?;
@@ -251,6 +277,7 @@ impl Image {
         }
         match self.far.as_deref() {
             None => Ok(Pages::new()),
+            Some(Far::Stored(file)) => file.pages_at(number, &mut ahead.of_file).await,
             Some(Far::File(file)) => {
                 // Fixed blocks, because SQLite's check reads a file backwards.
                 let first = number - number % FILE_PAGES;
@@ -316,6 +343,9 @@ impl Image {
 
     /// The database as an SQLite file.
     pub(crate) async fn file(&self) -> Result<SqliteFile, SegmentError> {
+        if let Some(Far::Stored(file)) = self.far.as_deref() {
+            return file.download().await;
+        }
         let size = self.page_bytes as u64;
         let near = self.clone();
         let mut file = off_the_runtime(move || {
@@ -400,6 +430,8 @@ struct Ahead {
     last: u32,
     /// Number of parts that were read at once; 0 for a single page.
     count: u32,
+    /// The bytes that were read last, if the pages are in a file of an object store.
+    of_file: Range<u64>,
 }
 
 impl Ahead {

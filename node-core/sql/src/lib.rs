@@ -10,7 +10,7 @@
 //! ```
 //! A commit is a conditional write of the segment's head, under the version that its script began with. So the
 //! condition alone decides which writer wins. No lock, lease or clock takes part. Applications' connections, whose
-//! transactions stay open between requests, are in `stream.rs`.
+//! transactions stay open between requests, are in `stream.rs`. Files in an object store that are segments are in `files.rs`.
 //!
 //! Invariants:
 //! - No answer leaves before a majority confirmed, after the request began, the version that it rests on.
@@ -28,6 +28,7 @@ mod collect;
 mod commit;
 mod error;
 mod file;
+mod files;
 mod head;
 mod id;
 mod image;
@@ -40,6 +41,7 @@ mod runs;
 mod schemas;
 mod stream;
 mod upkeep;
+mod vacuum;
 
 use std::{
     collections::HashMap,
@@ -68,6 +70,7 @@ use self::{
     call::Cursors,
     collect::{Named, head_change, is_usable},
     commit::{WAITERS_MAX, Waiter},
+    files::{FileState, file_after, note_deletion},
     image::Image,
     pool::Pool,
     read::ReadJob,
@@ -78,6 +81,7 @@ pub use self::{
     client::{Query, SqlClient, Table},
     error::SegmentError,
     file::SqliteFile,
+    files::{FileProblem, FilesOrder, FilesReport, ProblemKind, ScanCounts, ScanReport},
     id::SegmentId,
     many::{Failed, ManyQuery, Overview, Report, Selection, literal_prefix},
     pool::Launch,
@@ -138,6 +142,7 @@ pub struct Segments {
     cursors: Cursors,
     /// The parts of the segment that a scrub has seen last.
     named: Mutex<Named>,
+    files: FileState,
 }
 
 impl std::fmt::Debug for Segments {
@@ -180,7 +185,10 @@ impl Rows {
     }
 
     /// All pieces as one.
-    async fn whole(mut self) -> Result<Bytes, SegmentError> {
+    ///
+    /// # Errors
+    /// The error that ended the result.
+    pub async fn whole(mut self) -> Result<Bytes, SegmentError> {
         if let Self::Whole(rows) = self {
             return Ok(rows);
         }
@@ -225,6 +233,7 @@ impl Segments {
             reads: Mutex::default(),
             cursors: Cursors::default(),
             named: Mutex::default(),
+            files: FileState::default(),
         })
     }
 
@@ -284,8 +293,14 @@ impl Segments {
     ) -> BoxFuture<'a, Result<(Version, SqliteFile), SegmentError>> {
         Box::pin(async move {
             let _share = Image::share_for(client, &load(client, id).await?.1).await?;
-            let (version, image) = self.read_image(client, id).await?;
-            Ok((version, image.file().await?))
+            for _ in 0..TRIES {
+                let (version, _, image) = self.read_image(client, id).await?;
+                match image.file().await {
+                    Err(SegmentError::FileReplaced) => {}
+                    file => return Ok((version, file?)),
+                }
+            }
+            Err(SegmentError::FileReplaced)
         })
     }
 
@@ -300,12 +315,24 @@ impl Segments {
         condition: Condition,
         file: SqliteFile,
     ) -> BoxFuture<'a, Result<Version, SegmentError>> {
+        self.store_file(client, id, (condition, false), file)
+    }
+
+    fn store_file<'a>(
+        self: &'a Arc<Self>,
+        client: &'a Arc<QuorumClient>,
+        id: &'a SegmentId,
+        (condition, is_provisioned): (Condition, bool),
+        file: SqliteFile,
+    ) -> BoxFuture<'a, Result<Version, SegmentError>> {
         Box::pin(async move {
+            self.check_warm(client, id)?;
             if SEGMENT_BYTES_MAX < file.bytes() {
                 let text = format!("a segment has at most {SEGMENT_BYTES_MAX} bytes");
                 return Err(ScriptError::TooLarge(text).into());
             }
-            let mut head = SegmentHead { life: rand::random(), ..SegmentHead::default() };
+            let mut head =
+                SegmentHead { life: rand::random(), is_provisioned, ..SegmentHead::default() };
             if let Some(bytes) = file.in_memory().cloned() {
                 head = off_the_runtime(move || {
                     let (page_bytes, pages) = split_file(&bytes).map_err(SegmentError::Invalid)?;
@@ -382,17 +409,17 @@ impl Segments {
         Ok(version)
     }
 
-    /// The pages of a segment, at a version that a majority holds.
+    /// The head and the pages of a segment, at a version that a majority holds.
     async fn read_image(
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-    ) -> Result<(Version, Image), SegmentError> {
+    ) -> Result<(Version, SegmentHead, Image), SegmentError> {
         for _ in 0..TRIES {
             let (version, head) = load(client, id).await?;
             let version = version.ok_or(SegmentError::NotFound)?;
             if let Some(image) = Image::open(client, id, &head).await? {
-                return Ok((version, image));
+                return Ok((version, head, image));
             }
         }
         Err(ScriptError::Damaged("some of its pages are missing".into()).into())
@@ -472,7 +499,10 @@ async fn replace(
             }
             head.dropped = old.dropped.clone();
             head.dropped.extend(old.parts.iter().map(|part| dropped(part, now)));
+            head.file = file_after(&old);
             change = head_change(id, (version, head), now, sizes);
+        } else {
+            note_deletion(client, id, &old).await?;
         }
         match client.change_from_here(&change, deadline(client)).await? {
             ChangeOutcome::Done { version, .. } => return Ok((version, old)),
@@ -484,7 +514,12 @@ async fn replace(
             }
         }
     }
-    Err(SegmentError::Unavailable("other writes of this segment kept winning; retry".into()))
+    Err(lost_to_others())
+}
+
+/// The error after [`TRIES`] changes of a head have lost against others.
+fn lost_to_others() -> SegmentError {
+    SegmentError::Unavailable("other writes of this segment kept winning; retry".into())
 }
 
 /// The condition that a segment still has this version, or that there is still none.

@@ -167,7 +167,7 @@ impl Segments {
 
     /// Asks one replica after the other for the next segments of a partition.
     async fn next_page(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         task: &PartitionTask,
     ) -> Result<(PartitionPage, Bytes), SegmentError> {

@@ -48,6 +48,8 @@ const REDUCE_PROCESSES: usize = 4;
 const BATCH_MILLIS: u64 = 2_000;
 /// Longest database that a process holds whole.
 pub(crate) const WHOLE_BYTES_MAX: u64 = 16 << 20;
+/// The same for a file in an object store. A longer request takes more time than several short ones.
+const WHOLE_FILE_BYTES_MAX: u64 = 2 << 20;
 /// Longest text, blob or row in a database.
 const VALUE_BYTES_MAX: i32 = 8 << 20;
 /// Most bytes of the pages that a script changes. A session of a long database also ends when its commits have
@@ -211,14 +213,10 @@ impl Pool {
 
     /// Reads all pages of an image that a process will hold whole.
     pub(crate) async fn prepare(&self, image: Image) -> Result<Image, SegmentError> {
-        match image.is_near() || self.is_partial(&image) {
+        match image.is_near() || is_partial(&self.launch, &image) {
             true => Ok(image),
             false => image.load().await,
         }
-    }
-
-    fn is_partial(&self, image: &Image) -> bool {
-        matches!(self.launch, Launch::Process { .. }) && WHOLE_BYTES_MAX < image.bytes()
     }
 
     /// Runs a script on a database that is dropped afterwards.
@@ -253,6 +251,12 @@ impl Pool {
             Err(error) => Err(error),
         }
     }
+}
+
+/// True if a process asks for the pages of this image as it needs them.
+fn is_partial(launch: &Launch, image: &Image) -> bool {
+    let most = if image.is_stored_file() { WHOLE_FILE_BYTES_MAX } else { WHOLE_BYTES_MAX };
+    matches!(launch, Launch::Process { .. }) && most < image.bytes()
 }
 
 /// Milliseconds that the check of an uploaded database of this length may take.
@@ -464,8 +468,7 @@ impl Lease {
         version: Option<Version>,
         image: Image,
     ) -> Result<(), SegmentError> {
-        let is_process = matches!(self.launch, Launch::Process { .. });
-        let pages = if is_process && WHOLE_BYTES_MAX < image.bytes() {
+        let pages = if is_partial(&self.launch, &image) {
             None
         } else if image.bytes() < UNPACKED_AT_ONCE {
             Some(image.unpack()?)

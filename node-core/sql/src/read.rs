@@ -21,6 +21,7 @@ use tokio::{
 
 use crate::{
     Answer, Rows, SegmentError, SegmentId, Segments,
+    files::on_one_file,
     image::Image,
     load,
     pool::{Lane, Lease, Pool, TimeLimit},
@@ -47,6 +48,15 @@ impl Segments {
         script: Script,
     ) -> Result<Answer, SegmentError> {
         self.activity.count(id);
+        on_one_file(client, script, |script| self.read_once(client, id, script)).await
+    }
+
+    async fn read_once(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        script: Script,
+    ) -> Result<Answer, SegmentError> {
         let (answer, answered) = oneshot::channel();
         let limit = TimeLimit::of(&script);
         let token = script.token.clone();
@@ -127,7 +137,7 @@ impl Segments {
         // Others may use the process while the pages are read.
         drop(lease);
         let _share = Image::share_for(client, &head).await?;
-        let (version, image) = self.read_image(client, id).await?;
+        let (version, _, image) = self.read_image(client, id).await?;
         let image = pool.prepare(image).await?;
         lease = pool.lease(id, lane, token).await;
         if !lease.reads_at(id, version) {

@@ -13,7 +13,7 @@ use tako_sqlite::{Script, ScriptError};
 use tako_types::{Kind, NAMESPACE_SCHEMAS, StoredKey, limits::SEGMENT_ID_BYTES_MAX};
 
 use crate::{
-    SegmentError, SegmentId, Segments, TRIES, deadline, load,
+    SegmentError, SegmentId, Segments, TRIES, deadline, load, lost_to_others,
     parts::{self, write},
     unchanged,
 };
@@ -118,10 +118,13 @@ impl Segments {
         id: &SegmentId,
         is_provisioned: bool,
     ) -> Result<u64, SegmentError> {
+        if is_provisioned {
+            self.check_warm(client, id)?;
+        }
         for _ in 0..TRIES {
             let (version, head) = load(client, id).await?;
             let version = version.ok_or(SegmentError::NotFound)?;
-            let bytes = u64::from(head.page_bytes) * u64::from(head.page_count);
+            let bytes = head.bytes();
             if head.is_provisioned == is_provisioned {
                 return Ok(bytes);
             }
@@ -132,7 +135,7 @@ impl Segments {
                 return Ok(bytes);
             }
         }
-        Err(SegmentError::Unavailable("other writes of this segment kept winning; retry".into()))
+        Err(lost_to_others())
     }
 
     /// True if a client of Trough's interface writes the segment.

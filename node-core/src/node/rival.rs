@@ -23,7 +23,7 @@ use super::{NodeError, NodeOptions};
 /// Time limit of one request.
 const DEADLINE: Duration = Duration::from_secs(1);
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// A running node sends gossip to every other node each second, so this long a silence means that
+/// A running node answers gossip at least every other second, so this long a silence means that
 /// it ended.
 const SILENT: Duration = Duration::from_millis(3_000);
 /// Messages of a killed process may still be read for this long.

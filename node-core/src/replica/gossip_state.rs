@@ -7,6 +7,7 @@ use tako_flatbuf::{Caller, GossipState, PartitionGossip, Response, RpcError};
 use tako_types::{ClusterId, ErrorKind, Incarnation, NodeId, PartitionId};
 
 use super::Replica;
+use crate::membership::Reader;
 
 impl Replica {
     /// The cluster whose data this node holds.
@@ -44,7 +45,7 @@ impl Replica {
         }
     }
 
-    /// The state of this node for gossip, without what only the snapshotter and the process know.
+    /// The state of this node for gossip, without its lists, and without what only the snapshotter and the process know.
     #[must_use]
     pub fn gossip_state(&self) -> GossipState {
         let current = self.config.current();
@@ -73,26 +74,28 @@ impl Replica {
             epoch: current.epoch,
             // KiB that wait for the journal.
             load: u32::try_from(self.engine.journal().queued_bytes() >> 10).unwrap_or(u32::MAX),
-            known: self.membership.known(),
+            known: Vec::new(),
             partitions,
-            heard: self.membership.heard(),
+            heard: Vec::new(),
             http_port: 0,
             disk_fault: self.disk_fault(),
             store_fault: self.store_fault(),
+            brief: None,
         }
     }
 
-    /// Stores what another process reported; its incarnations go to disk first.
-    pub(crate) async fn on_gossip(&self, state: GossipState) -> Result<(), RpcError> {
+    /// Stores what another process reported; its incarnations go to disk first. Returns the lists that it needs.
+    pub(crate) async fn on_gossip(&self, state: GossipState) -> Result<Reader, RpcError> {
         self.remember(&state.known).await?;
         if state.incarnation.0 > 0 {
             self.remember(&[(state.node.clone(), state.incarnation)]).await?;
         }
+        let reader = self.membership.reader_of(&state);
         // A proxy gossips only to learn; it is not a node of the configuration.
         if self.config.current().node(&state.node).is_some() {
             self.membership.on_gossip(state, None);
         }
-        Ok(())
+        Ok(reader)
     }
 
     pub(super) async fn on_puller(

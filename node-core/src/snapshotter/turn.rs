@@ -252,8 +252,11 @@ impl Snapshotter {
     pub(super) fn left_behind(&self, p: PartitionId) -> Vec<NodeId> {
         let current = self.replica_client.config.current();
         let holders = &current.placement(p).holders;
-        let others = current.nodes().map(|node| &node.id).filter(|node| !holders.contains(node));
-        others.filter(|node| self.holds_more(node, p)).cloned().collect()
+        let mut nodes = self.replica_client.membership.with_uncovered(p);
+        nodes.retain(|node| {
+            !holders.contains(node) && current.node(node).is_some() && self.holds_more(node, p)
+        });
+        nodes
     }
 
     fn holds_more(&self, node: &NodeId, p: PartitionId) -> bool {

@@ -17,6 +17,8 @@ pub const NAMESPACE_SEGMENTS: u8 = 2;
 pub const NAMESPACE_PARTS: u8 = 3;
 /// Namespace of schemas, which are scripts that make the tables of new segments.
 pub const NAMESPACE_SCHEMAS: u8 = 4;
+/// Namespace of the notes that keep a deleted segment from coming back from its file.
+pub const NAMESPACE_DELETED: u8 = 5;
 
 /// First byte of a stored key for a record. The snapshot's own metadata rows begin with 1.
 const STORED_RECORD: u8 = 0;

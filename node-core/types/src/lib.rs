@@ -21,8 +21,8 @@ pub use clock::{Clock, Drift, HybridClock, SystemClock};
 pub use error::ErrorKind;
 pub use id::{ClusterId, Epoch, Incarnation, Lineage, Lsn, NodeId, PartitionId, StepNumber};
 pub use key::{
-    DigestMap, Key, KeyError, KeyMap, NAMESPACE_PARTS, NAMESPACE_SCHEMAS, NAMESPACE_SEGMENTS,
-    NAMESPACE_STORE, NAMESPACE_VALUES, StoredKey,
+    DigestMap, Key, KeyError, KeyMap, NAMESPACE_DELETED, NAMESPACE_PARTS, NAMESPACE_SCHEMAS,
+    NAMESPACE_SEGMENTS, NAMESPACE_STORE, NAMESPACE_VALUES, StoredKey,
 };
 pub use latency::{BOUNDS_MICROS, Latency};
 pub use stat::RecordStat;

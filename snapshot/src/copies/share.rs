@@ -59,7 +59,8 @@ impl Copies {
         loop {
             let (room, (all, spare)) = (self.room(), memory());
             let limit = hybrid.bytes_within(spare.min(all / INDEX_PART) as u64);
-            let wanted = hybrid_bytes(room, self.data_bytes(), limit);
+            let for_files = self.for_files.load(Ordering::Relaxed).min(room / 2).min(limit);
+            let wanted = hybrid_bytes(room, self.data_bytes(), limit).max(for_files);
             let present = size.unwrap_or_else(|| hybrid.disk_bytes());
             if present - present / SHRINK_PART <= wanted {
                 needed_at = Instant::now();
@@ -89,12 +90,23 @@ impl Copies {
         }
     }
 
+    /// Lets the hybrid cache grow by twice the bytes that were fetched of a file, up to half of the disk. Once files
+    /// are read, it keeps the size that an earlier run gave it.
+    pub(crate) fn note_file_read(&self, fetched_bytes: u64) {
+        let present = self.hybrid().map_or(0, Hybrid::disk_bytes);
+        let _ = self.for_files.compare_exchange(0, present, Ordering::Relaxed, Ordering::Relaxed);
+        self.for_files.fetch_add(2 * fetched_bytes, Ordering::Relaxed);
+    }
+
     async fn resize(&self, hybrid: &Hybrid, bytes: u64) -> std::io::Result<()> {
         self.promised.store(bytes, Ordering::Relaxed);
         self.shrink();
         hybrid.resize(bytes).await?;
         if SMALL_BYTES_MAX < bytes {
-            info!(bytes, "the tables exceed the disk, so the hybrid cache holds their hot parts");
+            info!(
+                bytes,
+                "the hybrid cache holds the hot parts of tables and files that have no copy"
+            );
         }
         Ok(())
     }

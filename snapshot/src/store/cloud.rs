@@ -9,7 +9,10 @@ mod s3;
 
 use std::{sync::Arc, time::Duration};
 
-use object_store::{BackoffConfig, ObjectStore, RetryConfig, client::ClientConfigKey, path::Path};
+use object_store::{
+    BackoffConfig, ObjectStore, RetryConfig, client::ClientConfigKey, list::PaginatedListStore,
+    path::Path,
+};
 
 use super::{Store, StoreError, StoreSettings, open::wrong};
 
@@ -34,8 +37,26 @@ type Environment = Vec<(String, String)>;
 /// A client that has sent nothing yet.
 struct Client {
     store: Arc<dyn ObjectStore>,
+    pages: Pages,
     /// If it has no credentials but those of the machine's role: the variables that would give it some.
     lacks: Option<&'static str>,
+}
+
+impl Client {
+    fn new(store: impl ObjectStore + PaginatedListStore, lacks: Option<&'static str>) -> Self {
+        let store = Arc::new(store);
+        Self { pages: Pages(store.clone()), store, lacks }
+    }
+}
+
+/// The same client, for listings page by page.
+#[derive(Clone)]
+pub(super) struct Pages(pub(super) Arc<dyn PaginatedListStore>);
+
+impl std::fmt::Debug for Pages {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Pages")
+    }
 }
 
 impl Cloud {
@@ -62,13 +83,17 @@ impl Cloud {
         let environment = tidy(std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         }));
-        let Client { store, lacks } = match self {
+        let Client { store, pages, lacks } = match self {
             Self::S3 => s3::client(settings, bucket, environment),
             Self::Google => google::client(settings, bucket, &environment),
             Self::Azure => azure::client(settings, bucket, &environment),
         }?;
         let store = Store::new(store, Path::from(prefix), false);
-        Ok(Store { lacks, ..store.placed(&format!("{}://{bucket}", self.scheme())) })
+        Ok(Store {
+            lacks,
+            pages: Some(pages),
+            ..store.placed(&format!("{}://{bucket}", self.scheme()))
+        })
     }
 }
 

@@ -144,6 +144,11 @@ impl CountingStore {
         self.inner.clone()
     }
 
+    /// Counts a page of a listing that went past this wrapper.
+    pub(super) fn count_page(&self) {
+        Cells::add(&self.cells.lists, 1);
+    }
+
     /// The counts so far.
     #[must_use]
     pub fn counts(&self) -> Counts {

@@ -12,6 +12,7 @@ pub mod counting;
 mod documents;
 #[cfg(any(test, feature = "testing"))]
 pub mod fault;
+mod files;
 mod objects;
 mod open;
 mod probe;
@@ -21,6 +22,7 @@ pub use documents::Published;
 pub(crate) use documents::{RESTORED, RESTORING, cluster_of, cluster_text};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use documents::{name_of, number_of};
+pub use files::{FileEntry, FileError, Listed};
 pub(crate) use objects::EXPORTS;
 pub use open::StoreSettings;
 
@@ -146,6 +148,8 @@ pub struct Store {
     overwrites: Arc<AtomicBool>,
     /// If the client can only get credentials from this machine's role: the variables that would give it others.
     lacks: Option<&'static str>,
+    /// Only a cloud's bucket has this.
+    pages: Option<cloud::Pages>,
 }
 
 impl Store {
@@ -162,6 +166,7 @@ impl Store {
             folder: None,
             overwrites: Arc::new(AtomicBool::new(!local)),
             lacks: None,
+            pages: None,
         }
     }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use object_store::{Error, ObjectStore, ObjectStoreExt, path::Path};
+use object_store::{Error, MultipartUpload, ObjectStore, ObjectStoreExt, path::Path};
 use tako_types::limits::STORE_DEADLINE;
 
 use super::{Store, StoreError};
@@ -15,7 +15,26 @@ use super::{Store, StoreError};
 /// Folder for files that other programs read.
 pub(crate) const EXPORTS: &str = "files";
 /// Longest part of such a file that is sent at once.
-const EXPORT_PIECE: u64 = 16 << 20;
+pub(super) const EXPORT_PIECE: u64 = 16 << 20;
+
+/// Returns a part of a file that is being sent. It may block.
+pub trait ReadPiece: Fn(Range<u64>) -> std::io::Result<Bytes> + Clone + Send + 'static {}
+
+impl<F: Fn(Range<u64>) -> std::io::Result<Bytes> + Clone + Send + 'static> ReadPiece for F {}
+
+pub(super) async fn piece(
+    path: &Path,
+    read: impl ReadPiece,
+    range: Range<u64>,
+) -> Result<Bytes, StoreError> {
+    let read = tokio::task::spawn_blocking(move || read(range)).await;
+    let read = read.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+    read.map_err(|error| put_failed(path, Error::Generic { store: "file", source: error.into() }))
+}
+
+pub(super) fn put_failed(path: &Path, source: Error) -> StoreError {
+    StoreError::Io { doing: "put", path: path.to_string(), source }
+}
 
 impl Store {
     /// The objects below `<root>/folder`, as paths relative to it.
@@ -71,38 +90,40 @@ impl Store {
         folder: &str,
         name: &str,
         bytes: u64,
-        read: impl Fn(Range<u64>) -> std::io::Result<Bytes> + Clone + Send + 'static,
+        read: impl ReadPiece,
     ) -> Result<String, StoreError> {
         let path = self.path(EXPORTS).join(folder).join(name);
-        let failed = |source| StoreError::Io { doing: "put", path: path.to_string(), source };
-        let unread = |error: Box<dyn std::error::Error + Send + Sync>| {
-            failed(Error::Generic { store: "file", source: error })
-        };
-        let read = async |range| {
-            let read = read.clone();
-            let read = tokio::task::spawn_blocking(move || read(range)).await;
-            read.map_err(|error| unread(error.into()))?.map_err(|error| unread(error.into()))
-        };
         if bytes <= EXPORT_PIECE {
-            self.overwrite(&path, read(0..bytes).await?).await?;
+            self.overwrite(&path, piece(&path, read, 0..bytes).await?).await?;
         } else {
-            let begin = || self.counting.put_multipart(&path);
-            let mut upload = self.bounded("put", &path, begin).await?;
-            let mut start = 0;
-            while start < bytes {
-                let end = bytes.min(start + EXPORT_PIECE);
-                let piece = read(start..end).await?;
-                if let Err(error) = upload.put_part(piece.into()).await {
-                    // Parts that stay there would cost storage for ever. An error here changes nothing.
-                    let _ = upload.abort().await;
-                    return Err(failed(error));
-                }
-                start = end;
-            }
-            upload.complete().await.map_err(failed)?;
+            let completed = self.put_parts(&path, bytes, read).await?.complete().await;
+            completed.map_err(|source| put_failed(&path, source))?;
         }
         let below = path.as_ref().strip_prefix(self.root().as_ref()).unwrap_or(path.as_ref());
         Ok(format!("{}/{}", self.url(), below.trim_start_matches('/')))
+    }
+
+    /// Sends all parts of a long file. It appears once the caller completes the upload.
+    pub(super) async fn put_parts(
+        &self,
+        path: &Path,
+        bytes: u64,
+        read: impl ReadPiece,
+    ) -> Result<Box<dyn MultipartUpload>, StoreError> {
+        let mut upload = self.bounded("put", path, || self.counting.put_multipart(path)).await?;
+        for start in (0..bytes).step_by(EXPORT_PIECE as usize) {
+            let sent = match piece(path, read.clone(), start..bytes.min(start + EXPORT_PIECE)).await
+            {
+                Ok(piece) => upload.put_part(piece.into()).await.map_err(|it| put_failed(path, it)),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = sent {
+                // Parts that stay there would cost storage for ever. An error here changes nothing.
+                let _ = upload.abort().await;
+                return Err(error);
+            }
+        }
+        Ok(upload)
     }
 
     /// Writes an object, and replaces an existing one.

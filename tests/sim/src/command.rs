@@ -16,7 +16,7 @@ use clap::Args;
 
 use crate::{
     run::{Order, RunOutcome, run},
-    scenario::{scenario, scenarios},
+    scenario::{named_only, scenario, scenarios},
     watchdog::{Watchdog, processor_time},
 };
 
@@ -64,6 +64,9 @@ pub struct SimArgs {
     /// Report seeds in which requests failed only because of orders, but do not fail for them
     #[arg(long)]
     allow_failed_by_orders: bool,
+    /// Run no seeds, but print what an idle cluster of so many nodes costs each of them
+    #[arg(long, value_name = "NODES", value_parser = clap::value_parser!(u16).range(3..=1024))]
+    size: Option<u16>,
     /// Print results as JSON lines
     #[arg(long)]
     json: bool,
@@ -103,6 +106,15 @@ pub fn sim(args: &SimArgs, child: &[String]) -> Result<bool, SimError> {
     if args.child {
         return alone(args);
     }
+    if let Some(nodes) = args.size {
+        let costs = crate::size::measure(nodes.into()).map_err(SimError::Run)?;
+        writeln!(
+            io::stdout(),
+            "{}",
+            serde_json::to_string_pretty(&costs).map_err(io::Error::from)?
+        )?;
+        return Ok(true);
+    }
     match args.seed {
         Some(seed) if args.shrink => shrink(args, child, seed),
         Some(seed) => {
@@ -126,7 +138,7 @@ fn name_of(args: &SimArgs, seed: u64) -> Result<String, SimError> {
         Some(name) => {
             let lines: Vec<String> = all
                 .iter()
-                .chain(&crate::elastic::schedules())
+                .chain(&named_only())
                 .map(|s| format!("{} ({})", s.name, s.about))
                 .collect();
             Err(SimError::Scenario { name: name.clone(), known: lines.join(", ") })

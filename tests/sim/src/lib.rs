@@ -39,6 +39,7 @@ pub mod run;
 pub mod scenario;
 pub mod settings;
 pub mod siblings;
+pub mod size;
 pub mod sql;
 pub mod store;
 mod watchdog;

@@ -176,6 +176,12 @@ impl SimNetwork {
         self.0.state.lock().trace.hash()
     }
 
+    /// Number of connections of which an end is still open.
+    #[must_use]
+    pub fn open_connections(&self) -> usize {
+        self.0.state.lock().connections.len()
+    }
+
     /// Sends one line to `line` for each event, as it happens; `None` stops that.
     pub fn set_trace(&self, line: Option<TraceLine>) {
         self.0.state.lock().trace.set_line(line);

@@ -61,7 +61,7 @@ pub struct Scenario {
     pub think: Duration,
 }
 
-const USUAL: Scenario = Scenario {
+pub(crate) const USUAL: Scenario = Scenario {
     name: "",
     about: "",
     nodes: 3,
@@ -231,10 +231,27 @@ const ALL: &[Kind] = &[
     Kind::Snapshotters,
 ];
 
+/// Scenarios that run only by their names: they take long, or have fixed faults.
+#[must_use]
+pub fn named_only() -> Vec<Scenario> {
+    let large = Scenario {
+        name: "large",
+        about: "everything at once, among so many nodes that gossip calls most of them only now and then",
+        nodes: 24,
+        buckets: 24,
+        buckets_per_key: 3,
+        coordinators: 2,
+        partitions: 8,
+        faults: ALL,
+        ..USUAL
+    };
+    elastic::schedules().into_iter().chain([large]).collect()
+}
+
 /// A scenario by its name.
 #[must_use]
 pub fn scenario(name: &str) -> Option<Scenario> {
-    scenarios().into_iter().chain(elastic::schedules()).find(|scenario| scenario.name == name)
+    scenarios().into_iter().chain(named_only()).find(|scenario| scenario.name == name)
 }
 
 impl Scenario {

@@ -300,6 +300,11 @@ impl World {
         nodes.chain((0..self.inner.scenario.proxies).map(|n| format!("p{}", n + 1))).collect()
     }
 
+    /// The network between all hosts.
+    pub(crate) fn network(&self) -> &SimNetwork {
+        &self.inner.network
+    }
+
     /// The network as a client's host sees it.
     #[must_use]
     pub fn network_of(&self, client: &str) -> HostNetwork {

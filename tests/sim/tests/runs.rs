@@ -114,9 +114,23 @@ fn an_unknown_scenario_is_refused_with_those_there_are() {
 
 #[test]
 #[ignore = "long: .ci/run schedules"]
-fn the_named_schedules_of_automatic_moves_show_nothing_wrong() {
-    for schedule in tako_sim::elastic::schedules() {
+fn the_named_schedules_and_a_large_cluster_show_nothing_wrong() {
+    for schedule in tako_sim::scenario::named_only() {
         let output = simulator(&["--seeds", "2", "--scenario", schedule.name]);
         assert!(output.status.success(), "{}", text(&output));
     }
+}
+
+#[test]
+#[ignore = "long: .ci/run schedules"]
+fn an_idle_node_sends_no_more_in_a_cluster_of_twice_the_size() {
+    let [small, large] = ["32", "64"].map(|nodes| {
+        let costs: serde_json::Value =
+            serde_json::from_slice(&simulator(&["--size", nodes]).stdout).expect("JSON");
+        ["idle_messages", "idle_bytes"].map(|name| costs[name].as_f64().expect("a number"))
+    });
+    assert!(
+        small.iter().zip(large).all(|(small, large)| large < 1.25 * small),
+        "{small:?} {large:?}"
+    );
 }

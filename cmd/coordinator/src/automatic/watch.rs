@@ -9,6 +9,7 @@ use std::{
 };
 
 use tako_flatbuf::{GossipState, NodeState};
+use tako_node_core::membership::Hearing;
 use tako_types::{NodeId, config::Published};
 use tokio::time::Instant;
 
@@ -21,10 +22,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Witness {
     pub(crate) state: NodeState,
-    /// The nodes that it heard lately, with the milliseconds since then.
+    /// Nodes that it heard lately, with the milliseconds since then. In a large cluster, these are not all.
     pub(crate) heard: Vec<(NodeId, u32)>,
     /// False if `heard` may be empty only because the node's release does not send it.
     pub(crate) tells_heard: bool,
+    /// The nodes of the configuration that it does not hear, and itself; `None` if only `heard` tells.
+    pub(crate) unheard: Option<BTreeSet<NodeId>>,
     pub(crate) disk_fault: Option<String>,
     pub(crate) clock_micros: u64,
     /// The number of its configuration.
@@ -32,9 +35,18 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    pub(crate) fn of(told: GossipState) -> Self {
+    pub(crate) fn of(told: GossipState, document: &Published) -> Self {
+        let (tells_heard, unheard) = match Hearing::of(&told) {
+            Hearing::Unknown => (told.brief.is_some(), None),
+            Hearing::AllBut(mut unheard) if told.epoch.number == document.epoch.number => {
+                unheard.insert(told.node);
+                (true, Some(unheard))
+            }
+            Hearing::AllBut(_) | Hearing::Only(_) => (true, None),
+        };
         Self {
-            tells_heard: tako_node_core::membership::tells_heard(&told),
+            tells_heard,
+            unheard,
             state: told.state,
             heard: told.heard,
             disk_fault: told.disk_fault,
@@ -44,7 +56,10 @@ impl Witness {
     }
 
     pub(crate) fn hears(&self, id: &NodeId) -> bool {
-        self.heard.iter().any(|(heard, _)| heard == id)
+        match &self.unheard {
+            Some(unheard) => !unheard.contains(id),
+            None => self.heard.iter().any(|(heard, _)| heard == id),
+        }
     }
 }
 

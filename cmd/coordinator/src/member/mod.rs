@@ -10,6 +10,7 @@
 //! - Reports name the cluster, so a coordinator of another one refuses them (`home.rs` for the first).
 //! - The last node deletes its ticket before its place becomes vacant. So it never serves beside its successor.
 
+mod discover;
 mod home;
 mod leave;
 mod ticket;
@@ -19,6 +20,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tako_flatbuf::Network;
 use tako_journal::Identity;
@@ -32,11 +34,12 @@ use tako_types::{ClusterId, Latency, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-pub use self::{home::JoinError, ticket::Ticket};
 use self::{
+    discover::coordinators_at,
     home::{Checked, Home},
     ticket::Saved,
 };
+pub use self::{home::JoinError, ticket::Ticket};
 use crate::automatic::report::{Machine, PATH, Reply, Report, Resources, Started, Usage, Wish};
 
 const EVERY: Duration = Duration::from_secs(2);
@@ -58,6 +61,8 @@ pub struct Member {
     cluster: Mutex<Option<ClusterId>>,
     id: Option<NodeId>,
     joined: Option<(Machine, Ticket)>,
+    /// Replaces the weight of the machine.
+    claimed_weight: Mutex<Option<f64>>,
 }
 
 impl Member {
@@ -74,6 +79,7 @@ impl Member {
             cluster: Mutex::default(),
             id,
             joined: None,
+            claimed_weight: Mutex::default(),
         }
     }
 
@@ -93,7 +99,10 @@ impl Member {
             machine.token.clone_from(&saved.machine.token);
         }
         let is_unchanged = saved.as_ref().is_some_and(|it| it.machine == machine);
-        let mut own = saved.and_then(|it| it.id);
+        let same_weight = saved.as_ref().filter(|it| it.machine.weight == machine.weight);
+        let claimed_weight = same_weight.and_then(|it| it.claimed_weight);
+        *self.claimed_weight.lock() = claimed_weight;
+        let (mut own, before) = saved.map(|it| (it.id, it.coordinators)).unwrap_or_default();
         let (began, mut logged) = (Instant::now(), None);
         let mut wait = async |reason: Option<String>| {
             if let Some(why) =
@@ -104,10 +113,23 @@ impl Member {
             }
             sleep(EVERY_WAITING).await;
         };
-        let coordinators = self.coordinators.lock().clone();
-        let home = Home { network: &self.network, coordinators, ticket: &ticket, store };
+        let given = self.coordinators();
+        let mut found = Vec::new();
         let cluster = loop {
-            match (home.check(own.as_ref()).await?, &own) {
+            let home = Home {
+                network: &self.network,
+                coordinators: self.coordinators(),
+                ticket: &ticket,
+                store,
+            };
+            let checked = home.check(own.as_ref()).await?;
+            if matches!(checked, Checked::Later(_)) && found.is_empty() {
+                found = self.discover(&given, &before).await;
+                if !found.is_empty() {
+                    continue;
+                }
+            }
+            match (checked, &own) {
                 (Checked::Joins(cluster), _) => break cluster,
                 (Checked::Later(_), Some(id)) if is_unchanged => {
                     (self.id, self.joined) = (Some(id.clone()), Some((machine, ticket)));
@@ -118,14 +140,19 @@ impl Member {
         };
         *self.cluster.lock() = cluster.as_ref().map(|cluster| cluster.id);
         if ticket.saved().is_none() {
-            ticket.save(&Saved { id: None, machine: machine.clone() })?;
+            ticket.save(&Saved {
+                id: None,
+                machine: machine.clone(),
+                coordinators: Vec::new(),
+                claimed_weight,
+            })?;
         }
         let id = loop {
             let id = own.clone().or(self.id.clone());
             let report = Report {
                 id,
                 wish: Wish::Serve,
-                machine: Some(machine.clone()),
+                machine: Some(self.claimed(&machine)),
                 usage: None,
                 started: None,
             };
@@ -154,9 +181,52 @@ impl Member {
         }
         // The operator's permission holds for one start.
         machine.accept_loss = false;
-        ticket.save(&Saved { id: Some(id.clone()), machine: machine.clone() })?;
+        ticket.save(&Saved {
+            id: Some(id.clone()),
+            machine: machine.clone(),
+            coordinators: found,
+            claimed_weight,
+        })?;
         (self.id, self.joined) = (Some(id.clone()), Some((machine, ticket)));
         Ok(id)
+    }
+
+    /// Asks the given addresses for coordinators, in case they are nodes. If none tells, those of the last start count.
+    /// Returns the ones that were found; they take the place of the addresses that told.
+    async fn discover(&self, given: &[String], before: &[String]) -> Vec<String> {
+        let told =
+            join_all(given.iter().map(|address| coordinators_at(&self.network, address))).await;
+        let found =
+            Some(told.concat()).filter(|all| !all.is_empty()).unwrap_or_else(|| before.to_vec());
+        if let Some(first) = found.first() {
+            *self.coordinators.lock() = vec![first.clone()];
+            let silent = given.iter().zip(told).filter(|(_, named)| named.is_empty());
+            self.learn(found.iter().chain(silent.map(|(address, _)| address)).cloned());
+        }
+        found
+    }
+
+    /// The addresses of the coordinators.
+    #[must_use]
+    pub fn coordinators(&self) -> Vec<String> {
+        self.coordinators.lock().clone()
+    }
+
+    /// Gives a joined node another weight, from its next report on. Returns `false` for a configured node.
+    ///
+    /// # Errors
+    /// Those of its folder.
+    pub fn set_weight(&self, weight: f64) -> std::io::Result<bool> {
+        let Some((_, ticket)) = &self.joined else { return Ok(false) };
+        let saved =
+            ticket.saved().ok_or_else(|| std::io::Error::other("its ticket cannot be read"))?;
+        ticket.save(&Saved { claimed_weight: Some(weight), ..saved })?;
+        *self.claimed_weight.lock() = Some(weight);
+        Ok(true)
+    }
+
+    fn claimed(&self, machine: &Machine) -> Machine {
+        Machine { weight: self.claimed_weight.lock().unwrap_or(machine.weight), ..machine.clone() }
     }
 
     /// Starts the node, and asks for its place meanwhile.
@@ -169,7 +239,7 @@ impl Member {
         shutdown: CancellationToken,
     ) -> Result<Arc<Node>, NodeError> {
         let node = options.id.clone();
-        options.claim = self.joined.as_ref().map(|(machine, _)| machine.claim(&node));
+        options.claim = self.joined.as_ref().map(|(machine, _)| self.claimed(machine).claim(&node));
         let data = Identity::load(&*options.disk, &options.var.join("data").join(node.as_str()));
         let known = *self.cluster.lock();
         *self.cluster.lock() = known.or(data.ok().flatten().map(|identity| identity.cluster));
@@ -242,7 +312,7 @@ impl Member {
     }
 
     fn report_of(&self, wish: Wish) -> Report {
-        let machine = self.joined.as_ref().map(|(machine, _)| machine.clone());
+        let machine = self.joined.as_ref().map(|(machine, _)| self.claimed(machine));
         Report { id: self.id.clone(), wish, machine, usage: None, started: None }
     }
 

@@ -22,6 +22,12 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Saved {
     pub(super) id: Option<NodeId>,
     pub(super) machine: Machine,
+    /// The coordinators, if the arguments named only nodes. Those may be gone at the next start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) coordinators: Vec<String>,
+    /// The weight that an operator has given it since. It holds until the arguments name another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) claimed_weight: Option<f64>,
 }
 
 /// A locked slot; see the module.

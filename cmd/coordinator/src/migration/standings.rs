@@ -143,7 +143,7 @@ impl Nodes {
             let request = Request::Gossip(GossipState::of_observer());
             match self.call(document, (node, address), WITNESS_DEADLINE, request).await {
                 Ok(Response::Gossip(told)) if told.node == *node => {
-                    Some((node.clone(), Witness::of(told)))
+                    Some((node.clone(), Witness::of(told, document)))
                 }
                 _ => None,
             }

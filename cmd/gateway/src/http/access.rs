@@ -132,8 +132,10 @@ fn check(
         // The route checks each item by itself.
         ("/batch", _) => Ok(()),
         ("/cluster" | "/metrics" | "/events", _) => grant.may(Scope::Monitor),
-        ("/log-level", _) if reads => grant.may(Scope::Monitor),
-        ("/log-level", _) => grant.may(Scope::Admin),
+        ("/log-level" | "/admin/claim", _) if reads => grant.may(Scope::Monitor),
+        ("/log-level" | "/admin/claim" | "/files" | "/debug/pprof/profile", _) => {
+            grant.may(Scope::Admin)
+        }
         // The route checks the prefix of a listing.
         (_, Some("")) => grant.may(scope),
         (_, Some(key)) => {

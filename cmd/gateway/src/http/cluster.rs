@@ -84,6 +84,7 @@ pub(super) async fn on_cluster(State(gateway): State<Arc<Gateway>>) -> Json<Valu
         "version": gateway.options.version,
         "cluster": current.cluster_id().map(|id| id.hex()),
         "proxies": proxies,
+        "coordinators": replica_client.config.coordinators(),
         "health": {
             "state": health.state(),
             "text": health.text(),

@@ -158,6 +158,11 @@ fn write(serving: &QuorumClient, out: &mut Families) {
         "Reads that asked one more replica, as the first was slow.",
         load(&own.hedges),
     );
+    out.counter(
+        "tako_proxy_cache_saved_bytes_total",
+        "Bytes that no node had to send, because the proxy's --cache had the current version.",
+        load(&own.saved_bytes),
+    );
     let help = "Reads and writes that settled for less than a quorum, with consistency: available.";
     out.counter("tako_below_quorum_total", help, load(&own.lowered));
     let away = current.config.active_deployment().away().count();
@@ -337,6 +342,12 @@ fn node(local: &Replica, out: &mut Families) {
         "Most tables of a partition's snapshot that no compaction has merged yet.",
         tables.unwrap_or(0) as f64,
     );
+    let roots = engine.snapshots().file_counts();
+    let about = "Requests to the buckets that hold SQLite files, by the setting files.";
+    let family = out.family("tako_file_requests_total", MetricKind::Counter, about);
+    family.add(label("kind", "put"), roots.iter().map(|it| it.puts).sum::<u64>() as f64);
+    family.add(label("kind", "get"), roots.iter().map(|it| it.gets).sum::<u64>() as f64);
+    family.add(label("kind", "list"), roots.iter().map(|it| it.lists).sum::<u64>() as f64);
     let counts = engine.snapshots().store().counts();
     let name = "tako_store_requests_total";
     let family = out.family(name, MetricKind::Counter, "Requests to the object store.");

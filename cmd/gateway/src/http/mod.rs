@@ -3,11 +3,14 @@
 mod access;
 mod batch;
 mod body;
+mod claim;
 mod cluster;
 mod db;
 mod events;
+mod files;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod import;
 mod key;
 mod lag;
 mod layout;
@@ -16,6 +19,7 @@ mod metrics;
 mod outgoing;
 mod page;
 mod problem;
+mod profile;
 mod segments;
 mod sleep;
 mod sql;
@@ -43,7 +47,7 @@ pub(crate) use self::{
     sql::rows_body,
     traced::Traced,
 };
-pub use self::{events::event_routes, metrics::metrics};
+pub use self::{claim::WeightOrder, events::event_routes, metrics::metrics, profile::Profiler};
 use crate::Gateway;
 
 /// All routes of a node or proxy.
@@ -58,6 +62,8 @@ pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
         .route("/readyz", get(cluster::on_readyz).fallback(on_other_method))
         .route("/metrics", get(metrics::on_metrics).fallback(on_other_method))
         .route("/cluster", get(cluster::on_cluster).fallback(on_other_method))
+        .route("/admin/claim", any(claim::on_claim))
+        .route("/debug/pprof/profile", get(profile::on_profile).fallback(on_other_method))
         .fallback(on_nothing)
         .with_state(gateway.clone())
         .merge(events);
@@ -74,6 +80,7 @@ fn with_data_routes(others: Router, gateway: Arc<Gateway>) -> Router {
         .route("/segments/{*id}", any(segments::on_segments))
         .route("/schemas/", any(segments::on_schemas))
         .route("/schemas/{*id}", any(segments::on_schemas))
+        .route("/files", any(files::on_files))
         // Only for the routes above: those below wait for replicas by themselves.
         .route_layer(from_fn_with_state(gateway.clone(), hold))
         .route("/values/{*key}", any(values::on_values))
@@ -101,7 +108,7 @@ async fn on_nothing(method: Method, uri: Uri) -> Response {
     Problem::new(StatusCode::NOT_FOUND, "not found")
         .detail(format!(
             "{method} {path} is unknown; the paths are /, /values/<key>, /values/?prefix=, /stat/<key>, \
-             /store/<key>, /sql/<id>, /db/<id>/, /segments/<id>, /schemas/<id>, /batch, /cluster, /events, /log-level, /metrics, /healthz and /readyz"
+             /store/<key>, /sql/<id>, /db/<id>/, /segments/<id>, /schemas/<id>, /files, /batch, /cluster, /events, /log-level, /metrics, /healthz and /readyz"
         ))
         .into_response()
 }

@@ -25,6 +25,7 @@ use tokio::task::spawn_blocking;
 use super::{
     access::allowed,
     body::{announced_length, receive, receive_file},
+    import::import,
     key::{Plus, decode},
     listing::list,
     outgoing::counting,
@@ -55,7 +56,7 @@ pub(super) async fn on_segments(
         Method::GET if is_listing && option(&head, "overview").is_some() => {
             overview(&gateway, &head).await
         }
-        Method::POST => manage(&gateway, &head).await,
+        Method::POST => Box::pin(manage(&gateway, &head, body)).await,
         Method::GET | Method::HEAD if is_listing => {
             list(gateway, &head, (NAMESPACE_SEGMENTS, "segments")).await
         }
@@ -99,7 +100,7 @@ pub(super) async fn on_schemas(
 }
 
 /// The value of an option in the address, still escaped.
-fn option<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
+pub(super) fn option<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
     let mut pairs = head.uri.query()?.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
     pairs.find(|(other, _)| *other == name).map(|(_, value)| value)
 }
@@ -122,17 +123,19 @@ async fn overview(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> 
     Ok(Json(json!(gateway.segments().overview(&gateway.serving, &prefix).await)).into_response())
 }
 
-/// Promotes or releases a segment, as Trough's manager does.
-async fn manage(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
+/// Imports a file into a segment. Or promotes or releases it, as Trough's manager does.
+async fn manage(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Problem> {
     let id = id_of(gateway, head, SEGMENTS)?;
     let (segments, client) = (gateway.segments(), &gateway.serving);
-    if option(head, "promote").is_some() {
+    if option(head, "import").is_some() {
+        import(gateway, head, &id, body).await
+    } else if option(head, "promote").is_some() {
         Ok(Json(json!({ "remote_path": segments.export(client, &id).await? })).into_response())
     } else if option(head, "release").is_some() {
         segments.set_provisioned(client, &id, false).await?;
         Ok(StatusCode::NO_CONTENT.into_response())
     } else {
-        Err(Problem::invalid("add ?promote or ?release; scripts go to /sql/<id>"))
+        Err(Problem::invalid("add ?import=TABLE, ?promote or ?release; scripts go to /sql/<id>"))
     }
 }
 
@@ -210,7 +213,11 @@ impl From<SegmentError> for Problem {
                 (StatusCode::PRECONDITION_FAILED, "the condition does not hold")
             }
             SegmentError::Invalid(_) => (StatusCode::BAD_REQUEST, "bad request"),
-            SegmentError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            SegmentError::Unavailable(_) | SegmentError::FileReplaced => {
+                (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
+            }
+            SegmentError::Cold => (StatusCode::FORBIDDEN, "not allowed"),
+            SegmentError::Conflict(_) => (StatusCode::CONFLICT, "conflict"),
             SegmentError::Script(error) => match error {
                 ScriptError::Sql(_) => (StatusCode::BAD_REQUEST, "SQL error"),
                 ScriptError::Constraint(_) => (StatusCode::CONFLICT, "constraint"),

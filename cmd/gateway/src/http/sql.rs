@@ -38,7 +38,7 @@ const KEY_MAX: usize = 256;
 /// Longest script with its parameters.
 const SCRIPT_BYTES_MAX: usize = 16 << 20;
 /// Time that a script may take.
-const SCRIPT_MILLIS: u64 = 60_000;
+pub(super) const SCRIPT_MILLIS: u64 = 60_000;
 /// Time that a query on many segments may take, unless the client sets another.
 const MANY_TIME: Duration = Duration::from_secs(600);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
@@ -377,7 +377,7 @@ pub(super) fn text_of(bytes: &[u8]) -> Result<&str, Problem> {
     }
 }
 
-fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let Some(key) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     match std::str::from_utf8(key.as_bytes()) {
         Ok(key) if (1..=KEY_MAX).contains(&key.len()) => Ok(Some(key.to_owned())),

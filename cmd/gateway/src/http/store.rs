@@ -53,7 +53,7 @@ const SIBLINGS: HeaderName = HeaderName::from_static("x-tako-siblings");
 /// `value_bytes_max`. If half of `value_bytes_max` is less than this, the limit is that half.
 const ROOM_BYTES: usize = 4 << 10;
 
-/// Handles GET, HEAD, PUT, POST and DELETE.
+/// Handles GET, HEAD, PUT, POST and DELETE, and PUSH, which is Vinz Clortho's other name for PUT.
 pub(super) async fn on_store(
     State(gateway): State<Arc<Gateway>>,
     request: Request<Body>,
@@ -62,6 +62,7 @@ pub(super) async fn on_store(
     let result = match head.method {
         Method::GET | Method::HEAD => get(&gateway, &head).await,
         Method::PUT | Method::POST => put(&gateway, &head, body).await,
+        _ if head.method == "PUSH" => put(&gateway, &head, body).await,
         Method::DELETE => delete(&gateway, &head).await,
         _ => Err(Problem::method("GET, HEAD, PUT, POST, DELETE")),
     };

@@ -100,7 +100,7 @@ fn without_room(
 
 async fn get(port: &Port, key: StoredKey, room: Option<&Room>) -> Outcome {
     let (serving, read) = (&port.gateway.serving, Read { key, r: None });
-    match serving.get_with_retries(&read, port.gateway.deadline()).await {
+    match port.gateway.get(&read, port.gateway.deadline()).await {
         Ok(record) if let Some(record_bytes) = without_room(port, record.as_ref(), room, true) => {
             Outcome::Deferred(Box::new(Deferred {
                 operation: Operation::Get(read.key),

@@ -86,8 +86,7 @@ async fn look(
 ) -> Result<(Option<Record>, Option<u64>), Outcome> {
     let serving = &port.gateway.serving;
     let read = Read { key: fetch.key.clone(), r: None };
-    let found =
-        serving.get_with_retries(&read, deadline).await.map_err(|error| failed(port, &error))?;
+    let found = port.gateway.get(&read, deadline).await.map_err(|error| failed(port, &error))?;
     let live = found.filter(|it| it.is_live_at(serving.clock().now_micros()));
     let last_access = live.as_ref().and_then(|it| port.accesses.last(it.version()));
     let (Some(_), Some(expires_at_micros)) = (&live, fetch.touch) else {

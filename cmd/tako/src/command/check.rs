@@ -155,8 +155,10 @@ fn masked_json(config: &Config) -> Result<String, Failure> {
         let nodes: Vec<_> = config.accept_loss.iter().map(|node| node.as_str()).collect();
         document["migration"] = serde_json::json!({ "accept_loss": nodes });
     }
-    if let Some(secret) = document.pointer_mut("/store/secret_access_key") {
-        *secret = "********".into();
+    for store in ["store", "files"] {
+        if let Some(secret) = document.pointer_mut(&format!("/{store}/secret_access_key")) {
+            *secret = "********".into();
+        }
     }
     serde_json::to_string_pretty(&document).map(|text| text + "\n").map_err(internal)
 }

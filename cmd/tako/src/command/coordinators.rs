@@ -22,7 +22,7 @@ use crate::{
     command::output::Output,
     failure::Failure,
     http::Http,
-    security::{AskArgs, between_members},
+    security::{AskArgs, TlsArgs, between_members},
 };
 
 const ASK_DEADLINE: Duration = Duration::from_secs(3);
@@ -116,6 +116,12 @@ impl Coordinators {
             given: args.named.coordinator.clone(),
             take_over: args.take_over,
         })
+    }
+
+    /// The same for a process of the cluster.
+    pub(crate) fn at(coordinator: Vec<String>, tls: &TlsArgs) -> Result<Self, Failure> {
+        let ask = AskArgs { tls: tls.clone(), token_file: None };
+        Self::new(&CoordinatorsArgs { named: ToAskArgs { coordinator }, take_over: false, ask })
     }
 
     /// Returns a client of the nodes.

@@ -3,6 +3,7 @@
 //! Order of a shutdown: a joined node hands its partitions over. Then refuse new HTTP requests, complete open
 //! ones, drain the node, close it.
 
+mod claim;
 mod join;
 pub(super) mod memory;
 mod meter;
@@ -149,6 +150,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
             None => return Ok(ExitCode::SUCCESS),
         },
     };
+    let source = if joins { ConfigSource::Coordinators(member.coordinators()) } else { source };
     let otlp = Otlp::start(&args.process.otlp, "node", id.as_str())?;
     let options = NodeOptions {
         id: id.clone(),
@@ -189,6 +191,8 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     client_listeners.failed_writes = failed_writes;
     client_listeners.spool = var.clone();
     client_listeners.segments = Some(segments.clone());
+    let (weight_orders, ordered_weights) = tokio::sync::mpsc::channel(1);
+    client_listeners.weight_orders = Some(weight_orders);
     let store = node.replica.engine().snapshots().store().url();
     tracing::info!(node = %id, %client_listeners, %store, "node listens");
     let (serving, certificates) = (node.serving.clone(), security.certificates.clone());
@@ -202,6 +206,8 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
             () = node.replaced() => return None,
             () = member.report(&node.serving, Some(meter::meter(var, args.memory))) => return None,
             () = shutdown.cancelled() => {}
+            () = claim::carry_out(ordered_weights, &member, &id, &args.process.tls) => {}
+            () = segments.tend_files(&node.serving) => {}
         }
         // A node that drains runs no SQL, so open transactions must end first.
         segments.finish_transactions().await;

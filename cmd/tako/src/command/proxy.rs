@@ -4,7 +4,7 @@ use std::{path::PathBuf, process::ExitCode, sync::Arc};
 
 use clap::Args;
 use tako_coordinator::Member;
-use tako_gateway::EventLog;
+use tako_gateway::{EventLog, ValueCache};
 use tako_journal::FsDisk;
 use tako_node_core::{
     machine::{default_memory_bytes, proxy_work_bytes},
@@ -71,6 +71,10 @@ pub(crate) struct ProxyArgs {
     /// machine's, or four fifths of the control group's limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     memory: Option<u64>,
+    /// Keep values from 4 KiB on in this much of that memory. Each read still asks the nodes for the version, so it
+    /// saves only bytes
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    cache: Option<u64>,
 }
 
 pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCode, Failure> {
@@ -89,6 +93,14 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     let sql = crate::sql_worker::options()
         .map_err(|error| Failure::unavailable(format!("cannot find this program: {error}")))?;
     let memory = args.memory.unwrap_or_else(default_memory_bytes);
+    let cache = args.cache.unwrap_or(0);
+    if memory / 2 < cache {
+        return Err(Failure::invalid(
+            "--cache may take at most half of the proxy's memory; lower it, or raise --memory",
+        ));
+    }
+    let cache_bytes = usize::try_from(cache).unwrap_or(usize::MAX);
+    client_listeners.value_cache = (0 < cache).then(|| ValueCache::new(cache_bytes).into());
     let segments = tako_segments::Segments::of_proxy(sql.launch);
     tend(memory, &segments)?;
     client_listeners.segments = Some(segments);
@@ -106,7 +118,7 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     let Some(proxy) = Proxy::start(options, shutdown.clone()).await? else {
         return Ok(ExitCode::SUCCESS);
     };
-    let work_bytes = usize::try_from(proxy_work_bytes(memory)).unwrap_or(usize::MAX);
+    let work_bytes = usize::try_from(proxy_work_bytes(memory - cache)).unwrap_or(usize::MAX);
     proxy.serving.replica_client().budget().resize(work_bytes);
     looks.pass_to(proxy.look.clone());
     tracing::info!(proxy = args.id, %client_listeners, "proxy listens");

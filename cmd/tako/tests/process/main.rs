@@ -12,12 +12,15 @@ mod collector;
 mod configuration;
 mod crash;
 mod ctl;
+mod files;
+mod import;
 mod launcher;
 mod manual;
 mod memcached;
 mod memory;
 mod migrate;
 mod migration;
+mod old_systems;
 mod s3;
 #[path = "../../../../snapshot/tests/s3_server/mod.rs"]
 #[allow(unreachable_pub, reason = "shared with another package's tests by path")]

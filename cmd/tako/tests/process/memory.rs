@@ -107,14 +107,16 @@ fn many_clients_with_the_longest_values_keep_a_node_and_a_proxy_within_their_mem
         let answer = http("PUT", port(n), &format!("/values/{}", n % 3), &value);
         assert!(matches!(answer, Ok((200 | 503, _)) | Err(_)), "{answer:?}");
     });
-    let stored =
-        |n| http("HEAD", node.port, &format!("/values/{n}"), b"").is_ok_and(|it| it.0 == 200);
-    let path = format!("/values/{}", wait_for("a stored value", || (0..3).find(|n| stored(*n))));
-    node.under(|n| match http("GET", port(n), &path, b"") {
+    // On a slow machine, all of them may have been refused.
+    let path = "/values/0";
+    wait_for("a write alone", || {
+        http("PUT", node.port, path, &value).ok().filter(|it| it.0 == 200)
+    });
+    node.under(|n| match http("GET", port(n), path, b"") {
         Ok((200, body)) => assert!(body == value, "{} bytes", body.len()),
         other => assert!(matches!(other, Ok((503, _)) | Err(_)), "{other:?}"),
     });
-    wait_for("a read", || http("GET", proxy.port, &path, b"").ok().filter(|it| it.1 == value));
+    wait_for("a read", || http("GET", proxy.port, path, b"").ok().filter(|it| it.1 == value));
     let peaks = (node.peak_mib(), proxy.peak_mib());
     assert!(peaks.0.max(peaks.1) <= ANONYMOUS_MIB_MAX, "node and proxy took {peaks:?} MiB");
 }

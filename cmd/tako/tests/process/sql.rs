@@ -159,7 +159,7 @@ fn a_backup_under_load_has_whole_segments() {
 }
 
 /// The rows of a script as CSV, without the header.
-fn rows(port: u16, segment: &str, script: &str) -> String {
+pub(crate) fn rows(port: u16, segment: &str, script: &str) -> String {
     let csv = must_run(port, segment, "", script);
     csv.split_once("\r\n").map(|(_, rows)| rows.trim().to_owned()).unwrap_or_default()
 }

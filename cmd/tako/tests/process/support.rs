@@ -384,15 +384,15 @@ impl Cluster {
 
     /// Starts a node with `--join`, in the folder of this machine.
     pub(crate) fn join(&mut self, machine: &str) -> Pid {
+        self.join_at(machine, self.coordinator)
+    }
+
+    /// The same, with this port in `--join`.
+    pub(crate) fn join_at(&mut self, machine: &str, port: u16) -> Pid {
         let log =
             File::create(self.var().join(format!("log/machine-{machine}.log"))).expect("a log");
         let mut command = Command::new(&self.program);
-        command.args([
-            "node",
-            "--stop-with-parent",
-            "--join",
-            &format!("127.0.0.1:{}", self.coordinator),
-        ]);
+        command.args(["node", "--stop-with-parent", "--join", &format!("127.0.0.1:{port}")]);
         command.arg("--var").arg(self.folder.path().join(machine)).args(&self.arguments);
         if self.arguments.is_empty() {
             command.arg("--store").arg(self.var().join("store"));

@@ -2610,6 +2610,8 @@ impl<'a> GossipMessage<'a> {
   pub const VT_HTTP_PORT: ::flatbuffers::VOffsetT = 36;
   pub const VT_DISK_FAULT: ::flatbuffers::VOffsetT = 38;
   pub const VT_STORE_FAULT: ::flatbuffers::VOffsetT = 40;
+  pub const VT_UNREACHED: ::flatbuffers::VOffsetT = 42;
+  pub const VT_KNOWN_DIGEST: ::flatbuffers::VOffsetT = 44;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2621,9 +2623,11 @@ impl<'a> GossipMessage<'a> {
     args: &'args GossipMessageArgs<'args>
   ) -> ::flatbuffers::WIPOffset<GossipMessage<'bldr>> {
     let mut builder = GossipMessageBuilder::new(_fbb);
+    builder.add_known_digest(args.known_digest);
     builder.add_epoch_number(args.epoch_number);
     builder.add_clock_micros(args.clock_micros);
     builder.add_incarnation(args.incarnation);
+    if let Some(x) = args.unreached { builder.add_unreached(x); }
     if let Some(x) = args.store_fault { builder.add_store_fault(x); }
     if let Some(x) = args.disk_fault { builder.add_disk_fault(x); }
     if let Some(x) = args.heard_millis { builder.add_heard_millis(x); }
@@ -2777,6 +2781,20 @@ impl<'a> GossipMessage<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(GossipMessage::VT_STORE_FAULT, None)}
   }
+  #[inline]
+  pub fn unreached(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>(GossipMessage::VT_UNREACHED, None)}
+  }
+  #[inline]
+  pub fn known_digest(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(GossipMessage::VT_KNOWN_DIGEST, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for GossipMessage<'_> {
@@ -2804,6 +2822,8 @@ impl ::flatbuffers::Verifiable for GossipMessage<'_> {
      .visit_field::<u16>("http_port", Self::VT_HTTP_PORT, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("disk_fault", Self::VT_DISK_FAULT, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("store_fault", Self::VT_STORE_FAULT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<&'_ str>>>>("unreached", Self::VT_UNREACHED, false)?
+     .visit_field::<u64>("known_digest", Self::VT_KNOWN_DIGEST, false)?
      .finish();
     Ok(())
   }
@@ -2828,6 +2848,8 @@ pub struct GossipMessageArgs<'a> {
     pub http_port: u16,
     pub disk_fault: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub store_fault: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub unreached: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>,
+    pub known_digest: u64,
 }
 impl<'a> Default for GossipMessageArgs<'a> {
   #[inline]
@@ -2852,6 +2874,8 @@ impl<'a> Default for GossipMessageArgs<'a> {
       http_port: 0,
       disk_fault: None,
       store_fault: None,
+      unreached: None,
+      known_digest: 0,
     }
   }
 }
@@ -2938,6 +2962,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> GossipMessageBuilder<'a, 'b, 
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(GossipMessage::VT_STORE_FAULT, store_fault);
   }
   #[inline]
+  pub fn add_unreached(&mut self, unreached: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<&'b  str>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(GossipMessage::VT_UNREACHED, unreached);
+  }
+  #[inline]
+  pub fn add_known_digest(&mut self, known_digest: u64) {
+    self.fbb_.push_slot::<u64>(GossipMessage::VT_KNOWN_DIGEST, known_digest, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> GossipMessageBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     GossipMessageBuilder {
@@ -2983,6 +3015,8 @@ impl ::core::fmt::Debug for GossipMessage<'_> {
       ds.field("http_port", &self.http_port());
       ds.field("disk_fault", &self.disk_fault());
       ds.field("store_fault", &self.store_fault());
+      ds.field("unreached", &self.unreached());
+      ds.field("known_digest", &self.known_digest());
       ds.finish()
   }
 }
@@ -3602,6 +3636,7 @@ impl<'a> ::flatbuffers::Follow<'a> for ConfigurationAnswer<'a> {
 }
 
 impl<'a> ConfigurationAnswer<'a> {
+  pub const VT_COORDINATORS: ::flatbuffers::VOffsetT = 4;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3610,12 +3645,21 @@ impl<'a> ConfigurationAnswer<'a> {
   #[allow(unused_mut)]
   pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
     _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-    _args: &'args ConfigurationAnswerArgs
+    args: &'args ConfigurationAnswerArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ConfigurationAnswer<'bldr>> {
     let mut builder = ConfigurationAnswerBuilder::new(_fbb);
+    if let Some(x) = args.coordinators { builder.add_coordinators(x); }
     builder.finish()
   }
 
+
+  #[inline]
+  pub fn coordinators(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>(ConfigurationAnswer::VT_COORDINATORS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ConfigurationAnswer<'_> {
@@ -3624,16 +3668,19 @@ impl ::flatbuffers::Verifiable for ConfigurationAnswer<'_> {
     v: &mut ::flatbuffers::Verifier, pos: usize
   ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
     v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<&'_ str>>>>("coordinators", Self::VT_COORDINATORS, false)?
      .finish();
     Ok(())
   }
 }
-pub struct ConfigurationAnswerArgs {
+pub struct ConfigurationAnswerArgs<'a> {
+    pub coordinators: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>,
 }
-impl<'a> Default for ConfigurationAnswerArgs {
+impl<'a> Default for ConfigurationAnswerArgs<'a> {
   #[inline]
   fn default() -> Self {
     ConfigurationAnswerArgs {
+      coordinators: None,
     }
   }
 }
@@ -3643,6 +3690,10 @@ pub struct ConfigurationAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 
   start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
 }
 impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ConfigurationAnswerBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_coordinators(&mut self, coordinators: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<&'b  str>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ConfigurationAnswer::VT_COORDINATORS, coordinators);
+  }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ConfigurationAnswerBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
@@ -3661,6 +3712,7 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ConfigurationAnswerBuilder<'a
 impl ::core::fmt::Debug for ConfigurationAnswer<'_> {
   fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
     let mut ds = f.debug_struct("ConfigurationAnswer");
+      ds.field("coordinators", &self.coordinators());
       ds.finish()
   }
 }

@@ -35,6 +35,7 @@ impl<'a> SegmentTable<'a> {
   pub const VT_IS_PROVISIONED: ::flatbuffers::VOffsetT = 32;
   pub const VT_PART_IS_INDEX: ::flatbuffers::VOffsetT = 34;
   pub const VT_DROPPED_IS_INDEX: ::flatbuffers::VOffsetT = 36;
+  pub const VT_FILE: ::flatbuffers::VOffsetT = 38;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -47,6 +48,7 @@ impl<'a> SegmentTable<'a> {
   ) -> ::flatbuffers::WIPOffset<SegmentTable<'bldr>> {
     let mut builder = SegmentTableBuilder::new(_fbb);
     builder.add_life(args.life);
+    if let Some(x) = args.file { builder.add_file(x); }
     if let Some(x) = args.dropped_is_index { builder.add_dropped_is_index(x); }
     if let Some(x) = args.part_is_index { builder.add_part_is_index(x); }
     if let Some(x) = args.dropped_micros { builder.add_dropped_micros(x); }
@@ -178,6 +180,13 @@ impl<'a> SegmentTable<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, bool>>>(SegmentTable::VT_DROPPED_IS_INDEX, None)}
   }
+  #[inline]
+  pub fn file(&self) -> Option<FileTable<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<FileTable>>(SegmentTable::VT_FILE, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for SegmentTable<'_> {
@@ -202,6 +211,7 @@ impl ::flatbuffers::Verifiable for SegmentTable<'_> {
      .visit_field::<bool>("is_provisioned", Self::VT_IS_PROVISIONED, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, bool>>>("part_is_index", Self::VT_PART_IS_INDEX, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, bool>>>("dropped_is_index", Self::VT_DROPPED_IS_INDEX, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<FileTable>>("file", Self::VT_FILE, false)?
      .finish();
     Ok(())
   }
@@ -223,6 +233,7 @@ pub struct SegmentTableArgs<'a> {
     pub is_provisioned: bool,
     pub part_is_index: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, bool>>>,
     pub dropped_is_index: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, bool>>>,
+    pub file: Option<::flatbuffers::WIPOffset<FileTable<'a>>>,
 }
 impl<'a> Default for SegmentTableArgs<'a> {
   #[inline]
@@ -244,6 +255,7 @@ impl<'a> Default for SegmentTableArgs<'a> {
       is_provisioned: false,
       part_is_index: None,
       dropped_is_index: None,
+      file: None,
     }
   }
 }
@@ -318,6 +330,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> SegmentTableBuilder<'a, 'b, A
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SegmentTable::VT_DROPPED_IS_INDEX, dropped_is_index);
   }
   #[inline]
+  pub fn add_file(&mut self, file: ::flatbuffers::WIPOffset<FileTable<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<FileTable>>(SegmentTable::VT_FILE, file);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> SegmentTableBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     SegmentTableBuilder {
@@ -356,6 +372,242 @@ impl ::core::fmt::Debug for SegmentTable<'_> {
       ds.field("is_provisioned", &self.is_provisioned());
       ds.field("part_is_index", &self.part_is_index());
       ds.field("dropped_is_index", &self.dropped_is_index());
+      ds.field("file", &self.file());
+      ds.finish()
+  }
+}
+pub enum FileTableOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct FileTable<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for FileTable<'a> {
+  type Inner = FileTable<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> FileTable<'a> {
+  pub const VT_ROOT: ::flatbuffers::VOffsetT = 4;
+  pub const VT_PATH: ::flatbuffers::VOffsetT = 6;
+  pub const VT_TAG: ::flatbuffers::VOffsetT = 8;
+  pub const VT_CONTENT: ::flatbuffers::VOffsetT = 10;
+  pub const VT_HOLDS_PAGES: ::flatbuffers::VOffsetT = 12;
+  pub const VT_PROMOTED_DIGESTS: ::flatbuffers::VOffsetT = 14;
+  pub const VT_PROMOTED_BYTES: ::flatbuffers::VOffsetT = 16;
+  pub const VT_PROMOTED_CONTENTS: ::flatbuffers::VOffsetT = 18;
+  pub const VT_MODIFIED_SECONDS: ::flatbuffers::VOffsetT = 20;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    FileTable { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args FileTableArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<FileTable<'bldr>> {
+    let mut builder = FileTableBuilder::new(_fbb);
+    builder.add_modified_seconds(args.modified_seconds);
+    builder.add_content(args.content);
+    if let Some(x) = args.promoted_contents { builder.add_promoted_contents(x); }
+    if let Some(x) = args.promoted_bytes { builder.add_promoted_bytes(x); }
+    if let Some(x) = args.promoted_digests { builder.add_promoted_digests(x); }
+    if let Some(x) = args.tag { builder.add_tag(x); }
+    if let Some(x) = args.path { builder.add_path(x); }
+    if let Some(x) = args.root { builder.add_root(x); }
+    builder.add_holds_pages(args.holds_pages);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn root(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(FileTable::VT_ROOT, None).unwrap()}
+  }
+  #[inline]
+  pub fn path(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(FileTable::VT_PATH, None).unwrap()}
+  }
+  #[inline]
+  pub fn tag(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(FileTable::VT_TAG, None).unwrap()}
+  }
+  #[inline]
+  pub fn content(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(FileTable::VT_CONTENT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn holds_pages(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(FileTable::VT_HOLDS_PAGES, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn promoted_digests(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(FileTable::VT_PROMOTED_DIGESTS, None)}
+  }
+  #[inline]
+  pub fn promoted_bytes(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(FileTable::VT_PROMOTED_BYTES, None)}
+  }
+  #[inline]
+  pub fn promoted_contents(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(FileTable::VT_PROMOTED_CONTENTS, None)}
+  }
+  #[inline]
+  pub fn modified_seconds(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(FileTable::VT_MODIFIED_SECONDS, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for FileTable<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("root", Self::VT_ROOT, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("path", Self::VT_PATH, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("tag", Self::VT_TAG, true)?
+     .visit_field::<u64>("content", Self::VT_CONTENT, false)?
+     .visit_field::<bool>("holds_pages", Self::VT_HOLDS_PAGES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("promoted_digests", Self::VT_PROMOTED_DIGESTS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("promoted_bytes", Self::VT_PROMOTED_BYTES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("promoted_contents", Self::VT_PROMOTED_CONTENTS, false)?
+     .visit_field::<u64>("modified_seconds", Self::VT_MODIFIED_SECONDS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct FileTableArgs<'a> {
+    pub root: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub path: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub tag: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub content: u64,
+    pub holds_pages: bool,
+    pub promoted_digests: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub promoted_bytes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub promoted_contents: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub modified_seconds: u64,
+}
+impl<'a> Default for FileTableArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    FileTableArgs {
+      root: None, // required field
+      path: None, // required field
+      tag: None, // required field
+      content: 0,
+      holds_pages: false,
+      promoted_digests: None,
+      promoted_bytes: None,
+      promoted_contents: None,
+      modified_seconds: 0,
+    }
+  }
+}
+
+pub struct FileTableBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> FileTableBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_root(&mut self, root: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FileTable::VT_ROOT, root);
+  }
+  #[inline]
+  pub fn add_path(&mut self, path: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FileTable::VT_PATH, path);
+  }
+  #[inline]
+  pub fn add_tag(&mut self, tag: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FileTable::VT_TAG, tag);
+  }
+  #[inline]
+  pub fn add_content(&mut self, content: u64) {
+    self.fbb_.push_slot::<u64>(FileTable::VT_CONTENT, content, 0);
+  }
+  #[inline]
+  pub fn add_holds_pages(&mut self, holds_pages: bool) {
+    self.fbb_.push_slot::<bool>(FileTable::VT_HOLDS_PAGES, holds_pages, false);
+  }
+  #[inline]
+  pub fn add_promoted_digests(&mut self, promoted_digests: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FileTable::VT_PROMOTED_DIGESTS, promoted_digests);
+  }
+  #[inline]
+  pub fn add_promoted_bytes(&mut self, promoted_bytes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FileTable::VT_PROMOTED_BYTES, promoted_bytes);
+  }
+  #[inline]
+  pub fn add_promoted_contents(&mut self, promoted_contents: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FileTable::VT_PROMOTED_CONTENTS, promoted_contents);
+  }
+  #[inline]
+  pub fn add_modified_seconds(&mut self, modified_seconds: u64) {
+    self.fbb_.push_slot::<u64>(FileTable::VT_MODIFIED_SECONDS, modified_seconds, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> FileTableBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    FileTableBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<FileTable<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, FileTable::VT_ROOT,"root");
+    self.fbb_.required(o, FileTable::VT_PATH,"path");
+    self.fbb_.required(o, FileTable::VT_TAG,"tag");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for FileTable<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("FileTable");
+      ds.field("root", &self.root());
+      ds.field("path", &self.path());
+      ds.field("tag", &self.tag());
+      ds.field("content", &self.content());
+      ds.field("holds_pages", &self.holds_pages());
+      ds.field("promoted_digests", &self.promoted_digests());
+      ds.field("promoted_bytes", &self.promoted_bytes());
+      ds.field("promoted_contents", &self.promoted_contents());
+      ds.field("modified_seconds", &self.modified_seconds());
       ds.finish()
   }
 }

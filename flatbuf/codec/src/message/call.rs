@@ -63,7 +63,7 @@ pub fn encode_response(id: u64, answer: &Answer) -> Result<Frame, WireError> {
         Ok(Response::Fetch { records, .. }) => {
             records.iter().map(|record| record.bytes().clone()).collect()
         }
-        Ok(Response::Configuration { document }) => document.iter().cloned().collect(),
+        Ok(Response::Configuration { document, .. }) => document.iter().cloned().collect(),
         Ok(Response::Segment { answer, body }) => vec![answer.clone(), body.clone()],
         _ => Vec::new(),
     };
@@ -330,8 +330,8 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
         Response::ForceStep { step } => {
             (Body::ForceStepAnswer, step::write_force_answer(builder, *step))
         }
-        Response::Configuration { document: _ } => {
-            (Body::ConfigurationAnswer, step::write_configuration_answer(builder))
+        Response::Configuration { document: _, coordinators } => {
+            (Body::ConfigurationAnswer, step::write_configuration_answer(builder, coordinators))
         }
         Response::Health { state } => {
             (Body::HealthAnswer, hello::write_health_answer(builder, *state))
@@ -373,10 +373,11 @@ fn read_response(
     if head.body_as_segment_answer().is_some() {
         return segment::read_answer(attachments);
     }
-    if head.body_as_configuration_answer().is_some() {
+    if let Some(table) = head.body_as_configuration_answer() {
         let document = attachments.pop();
         expect_count(&attachments, 0)?;
-        return Ok(Response::Configuration { document });
+        let coordinators = table.coordinators().into_iter().flatten().map(str::to_owned).collect();
+        return Ok(Response::Configuration { document, coordinators });
     }
     expect_count(&attachments, 0)?;
     if let Some(table) = head.body_as_put_answer() {

@@ -7,7 +7,7 @@ use tako_types::{
 };
 
 use super::{
-    GossipState, NodeState, PartitionGossip,
+    Brief, GossipState, NodeState, PartitionGossip,
     list::{
         Builder, check_columns, check_nodes, read_fault, read_node, read_nodes, write_bytes,
         write_fault, write_nodes, write_numbers,
@@ -41,6 +41,11 @@ pub(super) fn write(builder: &mut Builder<'_>, state: &GossipState) -> WIPOffset
         heard = Some(builder.create_vector(&names));
         heard_millis = Some(write_numbers(builder, state.heard.iter().map(|(_, millis)| *millis)));
     }
+    let unreached = state.brief.as_ref().map(|brief| {
+        let names = brief.unreached.iter().map(|node| builder.create_string(node.as_str()));
+        let names: Vec<_> = names.collect();
+        builder.create_vector(&names)
+    });
     let args = GossipMessageArgs {
         node: Some(node),
         incarnation: state.incarnation.0,
@@ -61,6 +66,8 @@ pub(super) fn write(builder: &mut Builder<'_>, state: &GossipState) -> WIPOffset
         http_port: state.http_port,
         disk_fault: write_fault(builder, state.disk_fault.as_deref()),
         store_fault: write_fault(builder, state.store_fault.as_deref()),
+        unreached,
+        known_digest: state.brief.as_ref().map_or(0, |brief| brief.known_digest),
     };
     GossipMessage::create(builder, &args).as_union_value()
 }
@@ -81,7 +88,15 @@ pub(super) fn read(table: GossipMessage<'_>) -> Result<GossipState, WireError> {
         http_port: table.http_port(),
         disk_fault: read_fault(table.disk_fault()),
         store_fault: read_fault(table.store_fault()),
+        brief: read_brief(table)?,
     })
+}
+
+fn read_brief(table: GossipMessage<'_>) -> Result<Option<Brief>, WireError> {
+    let Some(names) = table.unreached() else { return Ok(None) };
+    check_nodes(names.len())?;
+    let unreached = names.iter().map(read_node).collect::<Result<_, _>>()?;
+    Ok(Some(Brief { known_digest: table.known_digest(), unreached }))
 }
 
 fn read_heard(table: GossipMessage<'_>) -> Result<Vec<(NodeId, u32)>, WireError> {
@@ -139,6 +154,7 @@ impl GossipState {
             http_port: 0,
             disk_fault: None,
             store_fault: None,
+            brief: Some(Brief::default()),
         }
     }
 }

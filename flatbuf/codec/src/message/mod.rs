@@ -31,8 +31,8 @@ pub use class::RequestClass;
 pub use hot::{decode_hot_keys, encode_hot_keys};
 pub use scrub::TEXT_BYTES_MAX as SCRUB_TEXT_BYTES_MAX;
 pub use types::{
-    AuditAnswer, CallHead, ChangeOutcome, Condition, Edit, GossipState, JournalScrub, Listing,
-    ListingQuery, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip, PartitionScrub,
-    PartitionStanding, PrepareOutcome, PutOutcome, Request, Response, ScrubOrder, ScrubReport,
-    Standing, StatAnswer, StepAnnouncement, TailEntry,
+    AuditAnswer, Brief, CallHead, ChangeOutcome, Condition, Edit, GossipState, JournalScrub,
+    Listing, ListingQuery, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip,
+    PartitionScrub, PartitionStanding, PrepareOutcome, PutOutcome, Request, Response, ScrubOrder,
+    ScrubReport, Standing, StatAnswer, StepAnnouncement, TailEntry,
 };

@@ -95,6 +95,11 @@ pub(super) fn read_configuration_request(table: ConfigurationRequest<'_>) -> Req
     Request::Configuration { above: table.above() }
 }
 
-pub(super) fn write_configuration_answer(builder: &mut Builder<'_>) -> WIPOffset<UnionWIPOffset> {
-    ConfigurationAnswer::create(builder, &ConfigurationAnswerArgs {}).as_union_value()
+pub(super) fn write_configuration_answer(
+    builder: &mut Builder<'_>,
+    coordinators: &[String],
+) -> WIPOffset<UnionWIPOffset> {
+    let addresses: Vec<_> = coordinators.iter().map(|it| builder.create_string(it)).collect();
+    let coordinators = (!addresses.is_empty()).then(|| builder.create_vector(&addresses));
+    ConfigurationAnswer::create(builder, &ConfigurationAnswerArgs { coordinators }).as_union_value()
 }

@@ -48,6 +48,7 @@ fn gossip() -> GossipState {
         http_port: 0,
         disk_fault: None,
         store_fault: None,
+        brief: None,
     }
 }
 
@@ -67,6 +68,11 @@ fn gossip_of_the_living() -> GossipState {
 
 fn gossip_with_faults() -> GossipState {
     GossipState { disk_fault: Some("full".into()), store_fault: Some("away".into()), ..gossip() }
+}
+
+fn brief_gossip() -> GossipState {
+    let brief = Brief { known_digest: 21, unreached: vec![NodeId::new("n3")] };
+    GossipState { known: Vec::new(), brief: Some(brief), ..gossip() }
 }
 
 fn step(missed: Option<Vec<u64>>) -> StepAnnouncement {
@@ -194,6 +200,7 @@ fn requests() -> Vec<(&'static str, Request)> {
         ("gossip", Request::Gossip(gossip())),
         ("gossip-stepping", Request::Gossip(gossip_during_a_step())),
         ("gossip-faults", Request::Gossip(gossip_with_faults())),
+        ("gossip-brief", Request::Gossip(brief_gossip())),
         ("gossip-heard", Request::Gossip(gossip_of_the_living())),
         ("step", Request::Step(step(Some(vec![1, u64::MAX])))),
         ("step-forget", Request::Step(step(None))),
@@ -412,9 +419,19 @@ fn answers() -> Vec<(&'static str, Answer)> {
         ("force-step", Ok(Response::ForceStep { step })),
         (
             "configuration",
-            Ok(Response::Configuration { document: Some(Bytes::from_static(b"a: 1")) }),
+            Ok(Response::Configuration {
+                document: Some(Bytes::from_static(b"a: 1")),
+                coordinators: Vec::new(),
+            }),
         ),
-        ("configuration-none", Ok(Response::Configuration { document: None })),
+        (
+            "configuration-none",
+            Ok(Response::Configuration { document: None, coordinators: Vec::new() }),
+        ),
+        (
+            "configuration-coordinators",
+            Ok(Response::Configuration { document: None, coordinators: vec!["c1:4710".into()] }),
+        ),
         ("health", Ok(Response::Health { state: NodeState::Draining })),
         ("standing", Ok(Response::Standing(standing()))),
         ("scrub", Ok(Response::Scrub(scrubbed()))),

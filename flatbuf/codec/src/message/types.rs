@@ -268,6 +268,8 @@ pub enum Response {
     Configuration {
         /// The source document; `None` if there is no newer one.
         document: Option<Bytes>,
+        /// The addresses of the coordinators that the node asks. Older releases send none.
+        coordinators: Vec<String>,
     },
     /// Answers [`Request::Health`].
     Health {
@@ -566,6 +568,17 @@ pub struct GossipState {
     pub disk_fault: Option<String>,
     /// The reason why its requests to the object store fail. Older releases send none.
     pub store_fault: Option<String>,
+    /// The short forms of `known` and `heard`, which may then be empty. Older releases send none.
+    pub brief: Option<Brief>,
+}
+
+/// The short forms of a node's lists of all others, which keep gossip short in a large cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Brief {
+    /// Hash of all incarnations that it knows; 0 from a process that only asks.
+    pub known_digest: u64,
+    /// The nodes of its configuration that do not answer it. Only a node that serves names them.
+    pub unreached: Vec<NodeId>,
 }
 
 /// The part of a node's gossip about one partition.

@@ -19,8 +19,10 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-/// Bytes to request from the stream at once.
-const READ_BYTES: usize = 64 << 10;
+/// Bytes to request from the stream at once: at first, and at most. Most connections of a large cluster carry only
+/// gossip, and keep the small buffer.
+const READ_BYTES_MIN: usize = 1 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
 
 /// Longest frame that never waits for memory, because it shares its connection with small calls.
 const UNDELAYED_BYTES_MAX: usize = 256 << 10;
@@ -74,6 +76,8 @@ pub(crate) enum ReadEnd {
 pub(crate) struct FrameReader<R> {
     stream: R,
     buffer: BytesMut,
+    /// Room that the next read gets.
+    read_bytes: usize,
     /// Budget for all frames that are being read or handled, shared by all connections.
     budget: Option<Arc<Semaphore>>,
     memory: Option<FrameMemory>,
@@ -84,7 +88,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// `frame_max` limits the time from a frame's first byte to its last, including the wait for
     /// the budget.
     pub(crate) fn new(stream: R, budget: Option<Arc<Semaphore>>, frame_max: Duration) -> Self {
-        Self { stream, buffer: BytesMut::new(), budget, memory: None, frame_max }
+        Self {
+            stream,
+            buffer: BytesMut::new(),
+            read_bytes: READ_BYTES_MIN,
+            budget,
+            memory: None,
+            frame_max,
+        }
     }
 
     /// Counts the frames that are longer than the read buffer.
@@ -179,8 +190,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Reads the bytes that are available; returns 0 at the end of the stream.
     async fn fill(&mut self) -> io::Result<usize> {
-        self.buffer.reserve(READ_BYTES);
-        self.stream.read_buf(&mut self.buffer).await
+        self.buffer.reserve(self.read_bytes);
+        let read = self.stream.read_buf(&mut self.buffer).await?;
+        if self.read_bytes <= read {
+            self.read_bytes = READ_BYTES_MAX.min(4 * self.read_bytes);
+        }
+        Ok(read)
     }
 }
 

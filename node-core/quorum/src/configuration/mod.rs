@@ -75,6 +75,8 @@ pub struct ConfigCell {
     refused: Mutex<Option<String>>,
     /// Set while a coordinator of another cluster answers in place of this cluster's.
     stranger: Mutex<Option<String>>,
+    /// The coordinators that this process was given.
+    given: OnceLock<Vec<String>>,
     /// True until a source confirms that the first configuration is still one of those in force.
     provisional: AtomicBool,
     observer: OnceLock<Observer>,
@@ -103,6 +105,7 @@ impl ConfigCell {
             folder,
             refused: Mutex::new(None),
             stranger: Mutex::new(None),
+            given: OnceLock::new(),
             provisional: AtomicBool::new(false),
             observer: OnceLock::new(),
             adopting: Mutex::new(()),
@@ -174,6 +177,15 @@ impl ConfigCell {
     #[must_use]
     pub fn refused(&self) -> Option<String> {
         self.stranger.lock().clone().or_else(|| self.refused.lock().clone())
+    }
+
+    /// The addresses of the coordinators that this process asks; none if it reads a file.
+    #[must_use]
+    pub fn coordinators(&self) -> Vec<String> {
+        let Some(given) = self.given.get() else { return Vec::new() };
+        let current = self.current();
+        let named = current.config.coordinators.values().map(ToString::to_string);
+        given.iter().cloned().chain(named.filter(|named| !given.contains(named))).collect()
     }
 
     /// Sets the cluster of the configuration in force, and of all later ones.

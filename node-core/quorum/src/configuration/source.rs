@@ -88,11 +88,13 @@ pub fn load_file(path: &PathBuf, previous: Option<&Published>) -> Result<Publish
     let number = config.epoch;
     let document = publish(config, number.unwrap_or(1), previous)?;
     let Some(previous) = previous.filter(|_| number.is_none()) else { return Ok(document) };
-    let number = previous.epoch.number + u64::from(previous.epoch.sha256 != document.epoch.sha256);
+    let differs = previous.epoch.sha256 != document.epoch.sha256
+        || previous.config.sha256() != document.config.sha256();
+    let number = previous.epoch.number + u64::from(differs);
     Ok(publish(document.config.clone(), number, Some(previous))?)
 }
 
-/// Asks one coordinator for its configuration. Usually it equals `previous`, and then it is not decoded.
+/// Asks one coordinator for its configuration. Usually it equals `previous`, and then it is not sent.
 ///
 /// # Errors
 /// [`SourceError::Coordinator`].
@@ -102,11 +104,16 @@ pub(super) async fn fetch_coordinator(
     previous: Option<&Published>,
 ) -> Result<Published, SourceError> {
     let failed = |reason: String| SourceError::Coordinator { address: address.to_owned(), reason };
-    let bytes = timeout(FETCH_DEADLINE, ask_coordinator(network, address, "/configuration", None))
+    let known = previous.map(Published::encode);
+    let query = known.as_ref().map(|bytes| format!("?known={}", Published::digest_of(bytes)));
+    let path = format!("/configuration{}", query.unwrap_or_default());
+    let bytes = timeout(FETCH_DEADLINE, ask_coordinator(network, address, &path, None))
         .await
         .map_err(|_| failed(format!("no answer within {FETCH_DEADLINE:?}")))?
         .map_err(failed)?;
-    if let Some(previous) = previous.filter(|previous| previous.encode() == bytes) {
+    // Earlier releases send it all the same.
+    let is_known = known.is_some_and(|known| bytes.is_empty() || known == bytes);
+    if let Some(previous) = previous.filter(|_| is_known) {
         return Ok(previous.clone());
     }
     Published::decode(&bytes).map_err(|error| failed(error.to_string()))

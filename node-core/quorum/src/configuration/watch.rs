@@ -165,6 +165,9 @@ impl ConfigWatcher {
         look: Arc<Notify>,
         shutdown: CancellationToken,
     ) {
+        if let ConfigSource::Coordinators(given) = &self.source {
+            cell.given.get_or_init(|| given.clone());
+        }
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -1,4 +1,4 @@
-//! The gossip loop. Each second this process sends its state to every node of the configuration and
+//! The gossip loop. Each second this process sends its state to the nodes that are due (`pace.rs`) and
 //! gets theirs: state, epoch, clock, incarnation, and the status of each partition they hold.
 
 use std::{
@@ -14,13 +14,11 @@ use tako_types::{Incarnation, NodeId};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::SILENT_AFTER;
+use super::pace::Pace;
 use crate::{replica_client::ReplicaClient, replication::QuorumClient};
 
-const EVERY: Duration = Duration::from_secs(1);
+pub(super) const EVERY: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(1);
-/// Peers called at one time.
-const AT_ONCE: usize = 32;
 /// Time between the calls of a round; see [`turn_of`].
 const GAP: Duration = Duration::from_millis(5);
 /// Longest time until the last call of a round begins.
@@ -42,6 +40,7 @@ pub struct Gossiper {
     strangers: Mutex<BTreeSet<NodeId>>,
     /// Nodes that answered before and are silent now, with the time of their last answer.
     silent: Mutex<BTreeMap<NodeId, Instant>>,
+    pace: Mutex<Pace>,
 }
 
 impl Gossiper {
@@ -53,6 +52,7 @@ impl Gossiper {
             serving,
             strangers: Mutex::default(),
             silent: Mutex::default(),
+            pace: Mutex::default(),
         }
     }
 
@@ -60,38 +60,44 @@ impl Gossiper {
     pub async fn run(self, shutdown: CancellationToken) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Requests may wait for the first round.
-        let mut is_spread = false;
-        loop {
-            tokio::select! {
-                () = shutdown.cancelled() => return,
-                _ = ticks.tick() => self.exchange_all(is_spread).await,
+        let mut told = None;
+        for round in 0.. {
+            if shutdown.run_until_cancelled(ticks.tick()).await.is_none() {
+                return;
             }
-            is_spread = true;
+            // All nodes must learn at once if this one stops serving, or has a fault.
+            let GossipState { state, disk_fault, store_fault, .. } = self.own_state();
+            let news = Some((state, disk_fault.is_some(), store_fault.is_some()));
+            let calls_all =
+                std::mem::replace(&mut told, news) != news || state != NodeState::Serving;
+            self.exchange_all(round, calls_all).await;
         }
     }
 
     /// Exchanges states with every node once.
     pub async fn round(&self) {
-        self.exchange_all(false).await;
+        self.exchange_all(0, true).await;
     }
 
-    async fn exchange_all(&self, is_spread: bool) {
+    async fn exchange_all(&self, round: u64, calls_all: bool) {
         // A jump of the clock shows only against an earlier reading.
         let _ = self.replica_client.passed_micros(self.serving.clock().now_micros());
-        let current = self.replica_client.config.current();
-        let nodes: Vec<NodeId> = current
-            .nodes()
-            .map(|node| node.id.clone())
-            .filter(|node| !self.replica_client.is_local(node))
-            .collect();
+        let (current, client) = (self.replica_client.config.current(), &self.replica_client);
+        if self.pace.lock().epoch != current.epoch.number {
+            *self.pace.lock() = Pace::new(&current, &client.me);
+        }
+        let is_due = |node| calls_all || client.membership.is_due(node, current.epoch.number);
+        let others = current.node_ids().filter(|node| !client.is_local(node));
+        let nodes: Vec<NodeId> = others.filter(|node| is_due(node)).cloned().collect();
         let (begun, count) = (Instant::now(), nodes.len());
+        // All at once, because silent nodes would otherwise delay the calls of the others.
         stream::iter(nodes.into_iter().enumerate())
-            .for_each_concurrent(AT_ONCE, |(rank, node)| async move {
-                if is_spread && 0 < rank {
+            .for_each_concurrent(None, |(rank, node)| async move {
+                // Requests may wait for the first round.
+                if 0 < round && 0 < rank {
                     sleep_until(begun + turn_of(rank, count)).await;
                 }
-                self.exchange(&node).await;
+                self.exchange(&node, round).await;
             })
             .await;
         self.tell_who_is_silent();
@@ -111,13 +117,11 @@ impl Gossiper {
             }
             !is_back && !is_gone
         });
-        for node in
-            current.nodes().map(|node| &node.id).filter(|node| !self.replica_client.is_local(node))
-        {
+        for node in current.node_ids().filter(|node| !self.replica_client.is_local(node)) {
             // A node that is leaving has reported that itself.
             let heard = self.replica_client.membership.with(node, |peer| {
                 let leaves = peer.state == NodeState::Draining;
-                (!leaves && SILENT_AFTER < peer.heard.elapsed()).then_some(peer.heard)
+                (!leaves && !peer.is_lately(peer.heard)).then_some(peer.heard)
             });
             if let Some(heard) = heard.flatten()
                 && !silent.contains_key(node)
@@ -128,10 +132,10 @@ impl Gossiper {
         }
     }
 
-    async fn exchange(&self, node: &NodeId) {
+    async fn exchange(&self, node: &NodeId, round: u64) {
         let clock = self.serving.clock();
         let (sent, sent_at) = (clock.now_micros(), Instant::now());
-        let request = Request::Gossip(self.own_state());
+        let request = Request::Gossip(self.state_for(node));
         let state = match self.replica_client.call(node, DEADLINE, request).await {
             Ok(Response::Gossip(state)) => state,
             _ => {
@@ -159,9 +163,20 @@ impl Gossiper {
         }
         let theirs = state.epoch.number;
         self.replica_client.membership.on_gossip(state, Some(offset));
+        let rest = self.pace.lock().rest(node, round);
+        self.replica_client.membership.let_rest(node, rest);
         if theirs > self.replica_client.config.epoch().number {
             self.replica_client.fetch_configuration(node).await;
         }
+    }
+
+    fn state_for(&self, node: &NodeId) -> GossipState {
+        let (mut state, membership) = (self.own_state(), &self.replica_client.membership);
+        if self.replica_client.local().is_some() {
+            let reader = membership.with(node, |peer| peer.reader).unwrap_or_default();
+            membership.add_lists(&mut state, reader, &self.replica_client.config.current());
+        }
+        state
     }
 
     fn own_state(&self) -> GossipState {
@@ -181,6 +196,7 @@ impl Gossiper {
             http_port: self.replica_client.http_port(),
             disk_fault: None,
             store_fault: None,
+            brief: Some(self.replica_client.membership.brief()),
         }
     }
 }

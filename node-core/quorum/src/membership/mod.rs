@@ -2,10 +2,13 @@
 //!
 //! Owns no sockets: the gossip loop (`gossip.rs`) and callers report what they saw. A node is
 //! *live* from its first answer until a call fails. A failed call costs one request one timeout;
-//! later requests ask other nodes first. Invariant: `known` incarnations never go back.
+//! later requests ask other nodes first. In a large cluster, gossip calls most nodes only now and then
+//! (`pace.rs`), and leaves out the lists of all nodes (`lists.rs`). Invariant: `known` incarnations never go back.
 
 mod cluster;
 mod gossip;
+mod lists;
+mod pace;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -15,13 +18,15 @@ use std::{
 
 pub use cluster::cluster_of_nodes;
 pub use gossip::{Gossiper, turn_of};
+use lists::Known;
+pub use lists::{Hearing, Reader};
 use parking_lot::Mutex;
 use tako_flatbuf::{GossipState, NodeState, PartitionGossip};
 use tako_types::{Epoch, Incarnation, Latency, NodeId, PartitionId, StepNumber};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A peer not heard from for this long is not live.
+/// A peer not heard from for this long, besides its rest, is not live.
 const SILENT_AFTER: Duration = Duration::from_secs(4);
 /// Limit of remembered proxies.
 const PROXIES_MAX: usize = 1_024;
@@ -45,8 +50,18 @@ pub struct PeerStatus {
     pub disk_fault: Option<String>,
     /// The reason why its requests to the object store fail, as it last reported.
     pub store_fault: Option<String>,
-    /// The nodes that had answered it lately, as it last reported; `None` if its release does not tell.
-    pub hears: Option<BTreeSet<NodeId>>,
+    /// The nodes that had answered it lately, as it last reported.
+    pub hearing: Hearing,
+    /// The lists that it needs in the next gossip.
+    reader: Reader,
+    /// When it last answered gossip of this process.
+    gossiped: Option<Instant>,
+    /// Time for which gossip skips it after that; zero if each round calls it.
+    rest: Duration,
+    /// When it last answered a call that a client waited for.
+    used: Option<Instant>,
+    /// True if the next round must call it in spite of its rest.
+    is_doubted: bool,
     /// Time since which it reports this configuration.
     pub(crate) epoch_since: Instant,
     /// Time since which it is heard without a gap.
@@ -66,14 +81,23 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
+    /// True if so much time without a message is no sign of a failure.
+    fn is_lately(&self, at: Instant) -> bool {
+        at.elapsed() < SILENT_AFTER + self.rest
+    }
+
     /// True if it was heard of lately, and few calls to it have failed in a row.
     pub fn is_live(&self) -> bool {
-        self.failures < FAILURES_SUSPECT && self.heard.elapsed() < SILENT_AFTER
+        self.failures < FAILURES_SUSPECT && self.is_lately(self.heard)
     }
 
     /// True if it has answered a call of this process lately.
     pub(crate) fn is_reached(&self) -> bool {
-        self.reached.is_some_and(|at| at.elapsed() < SILENT_AFTER)
+        self.is_reached_at(Instant::now())
+    }
+
+    fn is_reached_at(&self, now: Instant) -> bool {
+        self.reached.is_some_and(|at| now.duration_since(at) < SILENT_AFTER + self.rest)
     }
 
     /// True if it has run with its configuration for so long that all other nodes must have called it.
@@ -83,20 +107,15 @@ impl PeerStatus {
     }
 }
 
-/// False if the list of heard nodes may be empty only because the sender's release has none. That release
-/// sends no port either.
-#[must_use]
-pub fn tells_heard(state: &GossipState) -> bool {
-    !state.heard.is_empty() || state.http_port != 0
-}
-
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Membership {
     peers: Mutex<BTreeMap<NodeId, PeerStatus>>,
     /// Nodes that never reported their state and did not answer the last call.
     silent: Mutex<BTreeSet<NodeId>>,
-    known: Mutex<BTreeMap<NodeId, Incarnation>>,
+    known: Mutex<Known>,
+    /// For each partition, the nodes that last reported uncovered entries of it.
+    uncovered: Mutex<BTreeMap<PartitionId, BTreeSet<NodeId>>>,
     /// Proxies that reported lately: the address where clients reach them, and the time of the report.
     proxies: Mutex<BTreeMap<NodeId, (String, Instant)>>,
 }
@@ -112,19 +131,32 @@ impl Membership {
             self.learn(&state.node, state.incarnation);
         }
         self.silent.lock().remove(&state.node);
+        let reader = self.reader_of(&state);
         let mut peers = self.peers.lock();
+        for node in state.brief.iter().flat_map(|brief| &brief.unreached) {
+            peers.get_mut(node).into_iter().for_each(|peer| peer.is_doubted = true);
+        }
         let old = peers.get(&state.node);
+        let mut uncovered = self.uncovered.lock();
+        for told in old.iter().flat_map(|peer| peer.partitions.values()).filter(|it| !it.covered) {
+            uncovered.entry(told.partition).or_default().remove(&state.node);
+        }
+        for told in state.partitions.iter().filter(|told| !told.covered) {
+            uncovered.entry(told.partition).or_default().insert(state.node.clone());
+        }
+        drop(uncovered);
         let old_offset = old.map_or(0, |peer| peer.clock_offset_micros);
         let calls = old.map(|peer| peer.calls.clone()).unwrap_or_default();
         let now = Instant::now();
         let reached = offset_micros.map(|_| now).or(old.and_then(|peer| peer.reached));
-        let running =
-            old.filter(|peer| peer.heard.elapsed() < SILENT_AFTER && peer.state == state.state);
+        let gossiped = offset_micros.map(|_| now).or(old.and_then(|peer| peer.gossiped));
+        let (rest, used) = old.map(|peer| (peer.rest, peer.used)).unwrap_or_default();
+        let is_doubted = offset_micros.is_none() && old.is_some_and(|peer| peer.is_doubted);
+        let running = old.filter(|peer| peer.is_lately(peer.heard) && peer.state == state.state);
         let heard_since = running.map_or(now, |peer| peer.heard_since);
         let epoch_since =
             running.filter(|peer| peer.epoch == state.epoch).map_or(now, |peer| peer.epoch_since);
-        let hears =
-            tells_heard(&state).then(|| state.heard.into_iter().map(|(node, _)| node).collect());
+        let hearing = Hearing::of(&state);
         peers.insert(
             state.node,
             PeerStatus {
@@ -135,7 +167,12 @@ impl Membership {
                 clock_micros: state.clock_micros,
                 disk_fault: state.disk_fault,
                 store_fault: state.store_fault,
-                hears,
+                hearing,
+                reader,
+                gossiped,
+                rest,
+                used,
+                is_doubted,
                 epoch_since,
                 heard_since,
                 reached,
@@ -156,6 +193,7 @@ impl Membership {
             peer.reached = Some(peer.heard);
             peer.failures = 0;
             if let Some(asked) = asked {
+                peer.used = Some(peer.heard);
                 peer.calls.record(peer.heard.duration_since(asked), true);
             }
         }
@@ -165,25 +203,26 @@ impl Membership {
     /// Notes that a call to the node timed out or its connection broke.
     pub fn on_failure(&self, node: &NodeId) {
         match self.peers.lock().get_mut(node) {
-            Some(peer) => peer.failures = peer.failures.saturating_add(1),
+            Some(peer) => {
+                peer.failures = peer.failures.saturating_add(1);
+                peer.rest = Duration::ZERO;
+            }
             // The node was down before this process started. It counts as failing, like a known
             // node that fails.
             None => drop(self.silent.lock().insert(node.clone())),
         }
     }
 
+    /// Makes the next round of gossip call a node. A caller that waits long for it then learns of its failure in time.
+    pub fn doubt(&self, node: &NodeId) {
+        if let Some(peer) = self.peers.lock().get_mut(node) {
+            peer.is_doubted = true;
+        }
+    }
+
     /// The known state of a node.
     pub fn peer(&self, node: &NodeId) -> Option<PeerStatus> {
         self.peers.lock().get(node).cloned()
-    }
-
-    /// Nodes that answered this process lately, with the milliseconds since then. A node that only calls it is
-    /// not among them, because it gets no requests.
-    pub fn heard(&self) -> Vec<(NodeId, u32)> {
-        let peers = self.peers.lock();
-        let heard = peers.iter().filter_map(|(id, peer)| Some((id, peer.reached?.elapsed())));
-        let lately = heard.filter(|(_, ago)| *ago < SILENT_AFTER);
-        lately.map(|(id, ago)| (id.clone(), u32::try_from(ago.as_millis()).unwrap_or(0))).collect()
     }
 
     /// Notes the address where clients reach a proxy.
@@ -226,6 +265,11 @@ impl Membership {
         }
     }
 
+    /// The nodes that last reported uncovered entries of a partition, whether they still live or not.
+    pub fn with_uncovered(&self, p: PartitionId) -> Vec<NodeId> {
+        self.uncovered.lock().get(&p).into_iter().flatten().cloned().collect()
+    }
+
     /// True if the node answers at present.
     pub fn is_live(&self, node: &NodeId) -> bool {
         self.with(node, PeerStatus::is_live).unwrap_or(false)
@@ -250,28 +294,17 @@ impl Membership {
 
     /// The newest incarnation known of a node.
     pub fn incarnation(&self, node: &NodeId) -> Option<Incarnation> {
-        self.known.lock().get(node).copied()
+        self.known.lock().all.get(node).copied()
     }
 
     /// Remembers an incarnation; `true` if it was new.
     pub fn learn(&self, node: &NodeId, incarnation: Incarnation) -> bool {
-        let mut known = self.known.lock();
-        match known.get_mut(node) {
-            Some(old) if *old >= incarnation => false,
-            Some(old) => {
-                *old = incarnation;
-                true
-            }
-            None => {
-                known.insert(node.clone(), incarnation);
-                true
-            }
-        }
+        self.known.lock().learn(node, incarnation)
     }
 
     /// All known incarnations.
     pub fn known(&self) -> Vec<(NodeId, Incarnation)> {
-        self.known.lock().iter().map(|(node, inc)| (node.clone(), *inc)).collect()
+        self.known.lock().all.iter().map(|(node, inc)| (node.clone(), *inc)).collect()
     }
 
     /// Incarnations known of some nodes.
@@ -282,7 +315,7 @@ impl Membership {
         let known = self.known.lock();
         nodes
             .into_iter()
-            .filter_map(|node| known.get(node).map(|inc| (node.clone(), *inc)))
+            .filter_map(|node| known.all.get(node).map(|inc| (node.clone(), *inc)))
             .collect()
     }
 
@@ -296,7 +329,7 @@ impl Membership {
 
     /// The time that a node reported last, if it was heard lately.
     pub fn clock_micros(&self, node: &NodeId) -> Option<u64> {
-        self.with(node, |peer| (peer.heard.elapsed() < SILENT_AFTER).then_some(peer.clock_micros))?
+        self.with(node, |peer| peer.is_lately(peer.heard).then_some(peer.clock_micros))?
     }
 
     /// Median offset of the nodes' clocks from this process's clock, in microseconds. This clock
@@ -305,7 +338,7 @@ impl Membership {
         let peers = self.peers.lock();
         let mut offsets: Vec<i64> = peers
             .values()
-            .filter(|peer| peer.heard.elapsed() < SILENT_AFTER && peer.incarnation.0 > 0)
+            .filter(|peer| peer.is_lately(peer.heard) && peer.incarnation.0 > 0)
             .map(|peer| peer.clock_offset_micros)
             .collect();
         if offsets.is_empty() {

@@ -17,6 +17,7 @@ fn gossip(node: &str, incarnation: u64) -> GossipState {
         http_port: 0,
         disk_fault: None,
         store_fault: None,
+        brief: None,
     }
 }
 

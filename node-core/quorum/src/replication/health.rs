@@ -3,7 +3,7 @@
 //!
 //! Invariant: the state is `whole` only if the text names no trouble.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use tako_types::{
     NodeId, PartitionId,
@@ -190,14 +190,14 @@ impl QuorumClient {
     fn unreached(&self, current: &Published) -> Vec<(NodeId, Vec<NodeId>)> {
         let me = &self.replica_client.me;
         let is_settled = |peer: &PeerStatus| peer.is_settled() && peer.epoch == current.epoch;
-        let mut settled = self.of_peers(current, |id, peer| is_settled(peer).then(|| id.clone()));
+        let settled = self.of_peers(current, |id, peer| is_settled(peer).then(|| id.clone()));
+        let mut settled = BTreeSet::from_iter(settled);
         settled.extend(
             (self.replica_client.is_local(me) && current.node(me).is_some()).then(|| me.clone()),
         );
         let mut all = self.of_peers(current, |id, peer| {
-            let hears = peer.hears.as_ref().filter(|_| is_settled(peer))?;
-            let lacks = settled.iter().filter(|other| *other != id && !hears.contains(*other));
-            Some((id.clone(), lacks.cloned().collect::<Vec<_>>()))
+            let lacks = peer.hearing.lacking(&settled).into_iter().filter(|other| *other != id);
+            is_settled(peer).then(|| (id.clone(), lacks.cloned().collect::<Vec<_>>()))
         });
         let own = self.of_peers(current, |id, peer| {
             (is_settled(peer) && !peer.is_reached()).then(|| id.clone())

@@ -173,6 +173,8 @@ pub struct ServingMetrics {
     pub void_acks: AtomicU64,
     /// Reads that asked one more replica because the first was slow.
     pub hedges: AtomicU64,
+    /// Bytes of records that no replica had to send, because this process had kept them.
+    pub saved_bytes: AtomicU64,
     /// Reads and writes that settled for less than a quorum, with `consistency: available`.
     pub lowered: AtomicU64,
     /// Latency of reads.

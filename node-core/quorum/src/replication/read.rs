@@ -12,6 +12,7 @@
 //! other set too, and so does a record that the other set might not find (`answer.rs`).
 
 mod answer;
+mod current;
 mod replica_vote;
 
 use std::{collections::VecDeque, pin::pin, sync::atomic::Ordering, time::Duration};

@@ -43,6 +43,8 @@ pub(crate) struct Findings {
     pub(crate) altered: Option<String>,
     /// The table that it drops, then all whose rows that may change.
     pub(crate) dropped: Vec<String>,
+    /// True while the session runs a statement of its own, which is not judged.
+    pub(crate) is_trusted: bool,
 }
 
 /// Watches a connection; see the module.
@@ -76,6 +78,14 @@ impl Guard {
         Ok(guard)
     }
 
+    /// Allows everything during `work`.
+    pub(crate) fn trusting<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.0.lock().is_trusted = true;
+        let done = work();
+        self.take();
+        done
+    }
+
     /// Returns the findings since the last call.
     pub(crate) fn take(&self) -> Findings {
         std::mem::take(&mut self.0.lock())
@@ -84,6 +94,9 @@ impl Guard {
 
 /// Notes an action. The error is the reason why it is refused.
 fn judge(context: AuthContext<'_>, findings: &mut Findings) -> Result<Authorization, String> {
+    if findings.is_trusted {
+        return Ok(Authorization::Allow);
+    }
     if context.database_name.is_some_and(|name| name.eq_ignore_ascii_case("temp")) {
         (findings.uses_temp, findings.changes_connection, findings.is_special) = (true, true, true);
     }
@@ -157,7 +170,8 @@ fn judge_special(
         }
         AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
             return Err(
-                "a script has one database: ATTACH, DETACH and VACUUM are not available".into()
+                "a script has one database: ATTACH, DETACH and VACUUM INTO are not available"
+                    .into(),
             );
         }
         _ => return Err("this kind of statement is not available".into()),

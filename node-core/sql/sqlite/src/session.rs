@@ -17,6 +17,7 @@ mod run;
 mod state;
 mod text;
 mod together;
+mod vacuum;
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -112,6 +113,9 @@ pub struct Script {
     /// Runs no statements, but checks that the database has no damage and can be read.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_check: bool,
+    /// Runs no statements, but returns a compact copy of the database as its rows. It never goes to another node.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_copy: bool,
     /// Name of the sender's token, by which a node shares its processes fairly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
@@ -432,6 +436,10 @@ impl Session {
             return self.run_program((script, program), sink, transaction);
         }
         match &script.key {
+            _ if script.is_copy => {
+                transaction.changes_connection = true;
+                self.send_compact_copy(sink).map(|()| Summary::default())
+            }
             _ if script.is_check => self.check().map(|()| Summary::default()),
             Some(key) if !script.is_read_only => self.run_once(script, key, sink, transaction),
             _ => self.run_statements(script, sink, transaction),

@@ -2,6 +2,7 @@
 //!
 //! SQLite opens three kinds of files: the main database, which is a [`Database`], temporary files,
 //! which are unnamed files of the system, and journals, which `journal_mode=MEMORY` makes needless.
+//! The target of `VACUUM INTO` is a temporary file too ([`with_copy`]).
 //!
 //! A commit is noted at `SQLITE_FCNTL_COMMIT_PHASETWO`. SQLite sends it after the last write and truncation of
 //! a committed transaction, and never for a rollback.
@@ -11,7 +12,7 @@
 //! none of them panics, as long as `Database` keeps its own rules.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::HashMap,
     ffi::{CStr, c_char, c_int, c_void},
     fs::File,
@@ -49,6 +50,16 @@ const TEMPORARY_BYTES_MAX: u64 = 1 << 30;
 thread_local! {
     /// The reason why a file has failed. SQLite passes on only a code.
     static FAULT: Cell<Option<ScriptError>> = const { Cell::new(None) };
+    /// The file of [`with_copy`].
+    static COPY_FILE: RefCell<Option<Arc<File>>> = const { RefCell::new(None) };
+}
+
+/// Gives SQLite `file` for any database that it opens during `work`.
+pub(crate) fn with_copy<T>(file: &Arc<File>, work: impl FnOnce() -> T) -> T {
+    COPY_FILE.set(Some(file.clone()));
+    let done = work();
+    COPY_FILE.set(None);
+    done
 }
 
 /// Returns the reason why a file of this thread has failed since the last call.
@@ -80,7 +91,7 @@ struct OpenFile {
 
 enum State {
     Main(Arc<Mutex<Database>>),
-    Temporary { file: File, bytes: u64 },
+    Temporary { file: Arc<File>, bytes: u64 },
 }
 
 impl Drop for State {
@@ -290,14 +301,18 @@ unsafe extern "C" fn open(
 ) -> c_int {
     // SAFETY: `file` has `szOsFile` bytes. Without methods, SQLite does not close it after an error.
     unsafe { (*file).pMethods = ptr::null() };
-    let state = if flags & SQLITE_OPEN_MAIN_DB != 0 && !name.is_null() {
+    let (is_main, copy) = (flags & SQLITE_OPEN_MAIN_DB != 0, COPY_FILE.with_borrow(Clone::clone));
+    let state = if is_main && copy.is_some() {
+        copy.map(|file| State::Temporary { file, bytes: 0 })
+    } else if is_main && !name.is_null() {
         // SAFETY: the name is a C string.
         let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
         let offered = OPENING.get().and_then(|offered| offered.lock().remove(&*name));
         offered.map(State::Main)
-    } else if name.is_null() {
+    } else if name.is_null() || copy.is_some() {
+        // A copy may have a journal.
         match tempfile::tempfile() {
-            Ok(file) => Some(State::Temporary { file, bytes: 0 }),
+            Ok(file) => Some(State::Temporary { file: file.into(), bytes: 0 }),
             Err(error) => return failed(ScriptError::of_temporary(&error), SQLITE_CANTOPEN),
         }
     } else {

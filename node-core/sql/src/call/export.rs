@@ -13,7 +13,7 @@ const CUT_BYTES: usize = 200;
 ///
 /// They are Trough's: the id without its last three characters, and the id. The store escapes them, which can triple
 /// their length. If they do not fit then, the id is cut and gets its digest.
-pub(super) fn place(id: &SegmentId, store: &str) -> (String, String) {
+pub(crate) fn place(id: &SegmentId, store: &str) -> (String, String) {
     let place = |id: &str| {
         let folder = id.char_indices().rev().nth(2).map_or("", |(at, _)| &id[..at]);
         (if folder.is_empty() { "_" } else { folder }.to_owned(), format!("{id}.sqlite"))

@@ -58,7 +58,7 @@ impl Segments {
         id: &SegmentId,
         head: &SegmentHead,
     ) -> Result<(), SegmentError> {
-        let time_millis = check_millis(u64::from(head.page_bytes) * u64::from(head.page_count));
+        let time_millis = check_millis(head.bytes());
         let script = Script { is_read_only: true, time_millis, ..Script::default() };
         let call = Call { script, is_check: true, ..Call::of(id) };
         self.send(client, id, call, head.encode()).await.map(drop)
@@ -152,7 +152,7 @@ impl Segments {
 
     /// Runs a task at a node, which may be this one. Returns the answer and its body.
     pub(crate) async fn task_at(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         node: &NodeId,
         task: Task,
@@ -164,7 +164,7 @@ impl Segments {
     }
 }
 
-async fn send_task(
+pub(crate) async fn send_task(
     client: &QuorumClient,
     node: &NodeId,
     task: Task,
@@ -224,6 +224,7 @@ pub(super) async fn call_while_live(
         let mut missed = 0;
         while missed < 2 {
             sleep(LOOK).await;
+            replica_client.membership.doubt(node);
             missed = if replica_client.membership.is_live(node) { 0 } else { missed + 1 };
         }
     };

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Call, Reply, Task, export};
 use crate::{
-    Answer, Rows, SegmentError, SegmentId, Segments, deadline, image::Image, request_bytes,
+    Answer, Rows, SegmentError, SegmentId, Segments, deadline, files, image::Image, request_bytes,
 };
 
 /// Keeps a script that runs here cancellable.
@@ -61,10 +61,14 @@ impl Segments {
     }
 
     async fn export_here(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
     ) -> Result<Answer, SegmentError> {
+        if files::are_configured(client) {
+            let (version, url) = Box::pin(self.promote(client, id)).await?;
+            return Ok(Answer { version: Some(version), rows: Rows::Whole(url.into()) });
+        }
         let (version, file) = self.download(client, id).await?;
         let file_bytes = file.bytes();
         let Some(local) = LocalNode::of(client.replica_client()) else {
@@ -79,7 +83,7 @@ impl Segments {
     }
 
     pub(super) async fn task_here(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         task: Task,
     ) -> Result<(Bytes, Bytes), SegmentError> {
@@ -91,6 +95,7 @@ impl Segments {
             Task::Busiest(prefix) => {
                 (serde_json::to_vec(&self.activity.busiest(&prefix)), Bytes::new())
             }
+            Task::File(task) => self.file_task_here(client, *task).await,
             Task::Cancel(ticket) => {
                 self.cursors.close(ticket);
                 self.tickets.lock().remove(&ticket).inspect(CancellationToken::cancel);

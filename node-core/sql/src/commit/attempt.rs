@@ -21,6 +21,7 @@ use crate::{
     SegmentError, SegmentId, Segments,
     collect::{head_change, is_usable},
     deadline,
+    files::{StoredFile, file_after},
     head::{apply, sign},
     image::Image,
     load,
@@ -228,6 +229,13 @@ impl<'a> Attempt<'a> {
     ) -> Result<Outcome, SegmentError> {
         let Self { segments, pool, client, id, source } = *self;
         let sizes = &segments.sizes;
+        segments.check_warm(client, id)?;
+        let is_first_write = head.backing_file().is_some();
+        if is_first_write {
+            Box::pin(self.copy_file(&mut head)).await?;
+            // The first round is old by now.
+            rounds = Rounds::default();
+        }
         let longest = client.replica_client().config.current().config.cluster.value_bytes_max / 2;
         if longest.min(HEAD_SLACK * sizes.head_bytes) < runs::head_bytes(&head) {
             runs::spill(client, id, &mut head, sizes).await?;
@@ -260,6 +268,8 @@ impl<'a> Attempt<'a> {
         let mut lease = pool.lease_to_write(id).await;
         // Only a session that has the changes gets their version.
         match source {
+            // Its session would go on reading the file.
+            _ if is_first_write => lease.settle(id, None).await,
             Source::Shared => lease.settle(id, new).await,
             Source::Long => lease.settle(id, None).await,
             Source::Transaction(ran) => lease.catch_up(id, (version, new), ran).await,
@@ -267,8 +277,25 @@ impl<'a> Attempt<'a> {
         drop(lease);
         let Some(version) = written? else { return Ok(Outcome::Again) };
         let last = Some(LastCommit { at: Instant::now(), prepared: rounds.first });
-        *base = Some(Base { version: Some(version), head, last });
+        *base = (!is_first_write).then_some(Base { version: Some(version), head, last });
         Ok(Outcome::Done(Some(version)))
+    }
+
+    /// Makes a segment that a file backs an ordinary one: the file's pages become its oldest run.
+    async fn copy_file(&self, head: &mut SegmentHead) -> Result<(), SegmentError> {
+        let Self { segments, pool, client, id, .. } = *self;
+        let Some(stored) = StoredFile::of(client, id, head) else { return Ok(()) };
+        let _share = Image::share_for(client, head).await?;
+        let file = stored.download().await?;
+        let is_short = file.in_memory().is_some();
+        let mut image = Image::of_file(file, head.page_bytes as usize);
+        if is_short {
+            image = image.load().await?;
+        }
+        pool.check(&image).await?;
+        head.parts.push(runs::write_run(client, id, image, &[], &segments.sizes).await?);
+        head.file = file_after(head);
+        Ok(())
     }
 
     /// Finds out if a commit is in. Returns the version that holds it, or `None` if it never will be.

@@ -76,6 +76,15 @@ impl Segments {
         Ok(timeout(PATIENCE, given).await.map_err(late)?.map_err(|_| crowded())??)
     }
 
+    /// Waits for the turn, to change the head without a commit.
+    pub(crate) async fn turn_for_head(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+    ) -> Result<Turn, SegmentError> {
+        self.take_turn(client, id).await.map_err(|error| SegmentError::Unavailable(error.message))
+    }
+
     /// Lends the turn to the transaction that has waited longest, if there is one, and commits it.
     pub(super) async fn lend_turn(
         &self,

@@ -43,7 +43,7 @@ pub struct Overview {
 
 impl Segments {
     /// An overview of the segments whose ids have this prefix.
-    pub async fn overview(&self, client: &Arc<QuorumClient>, prefix: &str) -> Overview {
+    pub async fn overview(self: &Arc<Self>, client: &Arc<QuorumClient>, prefix: &str) -> Overview {
         let overview = Mutex::new(Overview { complete: true, ..Overview::default() });
         let shared = &overview;
         let (all, at_once) = partitions(client);
@@ -72,7 +72,7 @@ impl Segments {
     }
 
     async fn survey(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         partition: u16,
         prefix: &str,

@@ -184,7 +184,7 @@ impl Segments {
                         Found::Rows(result.len())
                     }
                 },
-                Err(SegmentError::Unavailable(_)) => Found::Skipped,
+                Err(SegmentError::Unavailable(_) | SegmentError::FileReplaced) => Found::Skipped,
                 Err(error) => Found::Failed(error),
             };
             page.found.push((id.as_str().to_owned(), found));
@@ -204,11 +204,10 @@ async fn open(
         return Ok(Opened::Done(Found::Skipped));
     }
     let (Some(_), head) = head_at(client, id, agreed).await? else { return Ok(Opened::Gone) };
-    let stored: u64 = head.parts.iter().map(|part| u64::from(part.bytes)).sum();
+    let in_parts = head.parts.iter().map(|part| u64::from(part.bytes)).sum();
+    let stored = head.backing_file().map_or(in_parts, |_| head.bytes());
     Ok(match work {
-        Work::Measure => {
-            Opened::Done(Found::Length(u64::from(head.page_bytes) * u64::from(head.page_count)))
-        }
+        Work::Measure => Opened::Done(Found::Length(head.bytes())),
         Work::Run(_) if stored <= SHORT_BYTES => {
             match Box::pin(Image::open(client, id, &head)).await? {
                 Some(image) if image.is_near() => Opened::Pages(image),

@@ -129,6 +129,8 @@ impl From<SegmentError> for StreamError {
             },
             SegmentError::Unknown(reason) => return Self::unknown(reason),
             SegmentError::Invalid(_) => ErrorCode::Invalid,
+            SegmentError::Cold => ErrorCode::ReadOnly,
+            SegmentError::FileReplaced => return Self::busy(&error.to_string()),
             _ => ErrorCode::Unavailable,
         };
         code.with(error.to_string())

@@ -205,7 +205,8 @@ impl Transaction {
         };
         let left = self.ends.saturating_duration_since(Instant::now()).as_millis() as u64;
         let script = Script {
-            is_read_only: self.turn.is_none(),
+            is_read_only: self.turn.is_none()
+                || context.segments.is_cold(context.client, context.id),
             time_millis: script.time_millis.min(left),
             ..script.clone()
         };

@@ -8,11 +8,13 @@
 //! - The canonical form leaves out the epoch, which is published next to it, and `accept_loss`,
 //!   which is only part of an order.
 
+use std::time::Duration;
+
 use sha2::{Digest, Sha256};
 
 use super::{
-    Automatic, Autoscale, BackupRule, Bucket, ClusterSettings, Config, Deployment, NodeConfig,
-    Secret, StoreSettings, format_duration, format_size, scalar::parse_bool,
+    Automatic, Autoscale, BackupRule, Bucket, ClusterSettings, Config, Deployment, Files,
+    NodeConfig, Secret, StoreSettings, format_duration, format_size, scalar::parse_bool,
 };
 
 /// A value to write.
@@ -36,6 +38,26 @@ impl Config {
         let mut out = String::new();
         json(&tree(self, false, false), &mut out);
         out
+    }
+
+    /// The canonical form without the keys that released programs would refuse.
+    pub(super) fn released_json(&self) -> String {
+        let mut all = tree(self, false, false);
+        if let Tree::Map(entries) = &mut all {
+            let added = added(&self.cluster, false);
+            entries.retain(|(key, _)| added.iter().all(|(other, _)| other != key));
+        }
+        let mut out = String::new();
+        json(&all, &mut out);
+        out
+    }
+
+    /// The keys that [`Self::released_json`] leaves out; `None` if there are none.
+    pub(super) fn added_json(&self) -> Option<String> {
+        let added = Some(added(&self.cluster, false)).filter(|added| !added.is_empty())?;
+        let mut out = String::new();
+        json(&Tree::Map(added), &mut out);
+        Some(out)
     }
 
     /// SHA-256 of the canonical form.
@@ -101,6 +123,7 @@ fn tree(config: &Config, whole: bool, mask: bool) -> Tree {
     }
     add("partitions", word(config.partitions));
     cluster(&config.cluster, mask, &mut add);
+    added(&config.cluster, mask).into_iter().for_each(|(key, value)| add(&key, value));
     let deployments = config.deployments.values().map(|item| (item.name.clone(), deployment(item)));
     add("deployments", Tree::Map(deployments.collect()));
     Tree::Map(out)
@@ -110,7 +133,7 @@ fn cluster(settings: &ClusterSettings, mask: bool, add: &mut impl FnMut(&str, Tr
     let size = |bytes: u64| text(format_size(bytes));
     let time = |duration| text(format_duration(duration));
     if let Some(settings) = &settings.store {
-        add("store", store(settings, mask));
+        add("store", Tree::Map(store(settings, mask)));
     }
     add("durability", text(settings.durability.as_str()));
     add(
@@ -165,6 +188,21 @@ fn cluster(settings: &ClusterSettings, mask: bool, add: &mut impl FnMut(&str, Tr
     }
 }
 
+/// The settings that released programs do not know.
+fn added(settings: &ClusterSettings, mask: bool) -> Vec<(String, Tree)> {
+    settings.files.iter().map(|it| ("files".to_owned(), files(it, mask))).collect()
+}
+
+fn files(settings: &Files, mask: bool) -> Tree {
+    let time = |every: Option<Duration>| text(every.map_or("off".to_owned(), format_duration));
+    let mut entries = store(&settings.store, mask);
+    entries.push(("scan".into(), time(settings.scan)));
+    entries.extend(settings.cold.as_ref().map(|pattern| ("cold".into(), text(pattern))));
+    entries.push(("newer_file_wins".into(), word(settings.newer_file_wins)));
+    entries.push(("promote_every".into(), time(settings.promote_every)));
+    Tree::Map(entries)
+}
+
 /// A map of the entries that have a value.
 fn present(entries: Vec<(&str, Option<Tree>)>) -> Tree {
     Tree::Map(
@@ -205,7 +243,7 @@ fn buckets(buckets: &[Bucket]) -> Tree {
     Tree::Map(buckets.iter().map(bucket).collect())
 }
 
-fn store(settings: &StoreSettings, mask: bool) -> Tree {
+fn store(settings: &StoreSettings, mask: bool) -> Vec<(String, Tree)> {
     let mut out = vec![("url".to_owned(), text(&settings.url))];
     let mut add = |key: &str, value: Option<&str>| {
         if let Some(value) = value {
@@ -219,7 +257,7 @@ fn store(settings: &StoreSettings, mask: bool) -> Tree {
     add("secret_access_key", secret.map(|s| if mask { Secret::MASK } else { s.expose() }));
     out.push(("path_style".into(), word(settings.path_style)));
     out.push(("allow_http".into(), word(settings.allow_http)));
-    Tree::Map(out)
+    out
 }
 
 fn deployment(deployment: &Deployment) -> Tree {

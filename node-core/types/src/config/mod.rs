@@ -29,7 +29,8 @@ pub use fields::{BadName, check_name};
 pub use migration::{Migration, Phase, Placement, ReplicaSet};
 pub use model::{
     Address, BackupRule, Bucket, CacheSettings, ClusterSettings, Compression, Config, Consistency,
-    Deployment, Durability, JournalSettings, NodeConfig, Secret, SnapshotSettings, StoreSettings,
+    Deployment, Durability, Files, JournalSettings, NodeConfig, Secret, SnapshotSettings,
+    StoreSettings,
 };
 pub(crate) use published::rehashed;
 pub use published::{Published, PublishedError, Table};

@@ -282,6 +282,23 @@ pub struct ClusterSettings {
     pub auto_replace: Option<Duration>,
     /// Rule for the wanted number of nodes.
     pub autoscale: Option<Autoscale>,
+    /// The place where SQLite files become segments.
+    pub files: Option<Files>,
+}
+
+/// A folder of an object store whose SQLite files are segments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Files {
+    /// The folder. If it has only a URL, it is reached as the cluster's store is.
+    pub store: StoreSettings,
+    /// Time between two scans; `None` if only an operator starts them.
+    pub scan: Option<Duration>,
+    /// A regular expression for the ids of segments that nobody may write.
+    pub cold: Option<String>,
+    /// True if a newer file also replaces a segment that has writes which the file lacks.
+    pub newer_file_wins: bool,
+    /// Time between two promotions of all changed segments; `None` means never.
+    pub promote_every: Option<Duration>,
 }
 
 /// A rule for regular backups.
@@ -309,6 +326,7 @@ impl Default for ClusterSettings {
             backups: Vec::new(),
             auto_replace: None,
             autoscale: None,
+            files: None,
         }
     }
 }

@@ -8,6 +8,9 @@
 //! restore. Both are outside the hash. So releases without them read the same configuration, and one
 //! that was published before the cluster was known needs no new number.
 //!
+//! Released programs refuse a key of `configuration` that they do not know. So later keys are in `"added": {…}`, which
+//! they ignore. That is outside the hash too, but a change of it gets a new number.
+//!
 //! Invariant: `sha256` is the hash of the exact bytes of `configuration` in its canonical form,
 //! followed by those of `table` and `migration`. Each row of the table names `buckets_per_key`
 //! different buckets. A document never changes once it is made, and each look-up is a few array
@@ -100,6 +103,8 @@ pub struct Published {
     /// The cluster that it belongs to; `None` if its source does not know or tell that.
     pub cluster: Option<Lineage>,
     canonical: Arc<str>,
+    /// The keys that are published beside `canonical`.
+    added: Option<Arc<str>>,
     /// The tables in their published form.
     table_text: Arc<str>,
     tables: BTreeMap<String, Table>,
@@ -129,6 +134,8 @@ struct EpochForm {
 struct Form<'a> {
     epoch: EpochForm,
     configuration: &'a RawValue,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    added: Option<&'a RawValue>,
     table: &'a RawValue,
     #[serde(skip_serializing_if = "Option::is_none")]
     migration: Option<&'a Migration>,
@@ -143,6 +150,8 @@ struct FormIn<'a> {
     epoch: EpochForm,
     #[serde(borrow)]
     configuration: &'a RawValue,
+    #[serde(borrow, default)]
+    added: Option<&'a RawValue>,
     #[serde(borrow)]
     table: &'a RawValue,
     #[serde(default)]
@@ -194,7 +203,7 @@ impl Published {
         tables: BTreeMap<String, Table>,
         migration: Option<Migration>,
     ) -> Result<Self, PublishedError> {
-        let canonical = config.to_canonical_json();
+        let canonical = config.released_json();
         let mut named: BTreeMap<&str, Vec<Vec<&str>>> = BTreeMap::new();
         for (name, rows) in &tables {
             let wrong = |what: &str| PublishedError::Table {
@@ -265,6 +274,7 @@ impl Published {
         let epoch = Epoch { number, sha256: sha256(&canonical, &table_text, migration.as_ref()) };
         Ok(Self {
             epoch,
+            added: config.added_json().map(Into::into),
             config,
             migration,
             cluster: None,
@@ -300,8 +310,23 @@ impl Published {
         let cluster = self.cluster_id().map(ClusterId::hex);
         let sources = self.cluster.iter().flat_map(|cluster| &cluster.restored_from);
         let restored_from = sources.map(|id| id.hex()).collect();
-        serde_json::to_vec(&Form { epoch, configuration, table, migration, cluster, restored_from })
-            .expect("maps with text keys and texts always have a JSON form")
+        let added = self.added.as_deref().and_then(|text| serde_json::from_str(text).ok());
+        serde_json::to_vec(&Form {
+            epoch,
+            configuration,
+            added,
+            table,
+            migration,
+            cluster,
+            restored_from,
+        })
+        .expect("maps with text keys and texts always have a JSON form")
+    }
+
+    /// A short text that stands for the bytes of a whole document.
+    #[must_use]
+    pub fn digest_of(encoded: &[u8]) -> String {
+        format!("{:032x}", xxhash_rust::xxh3::xxh3_128(encoded))
     }
 
     /// Reads the bytes that [`Self::encode`] wrote.
@@ -320,7 +345,10 @@ impl Published {
         if found != form.epoch.sha256 {
             return Err(PublishedError::Hash { expected: form.epoch.sha256, found });
         }
-        let config = Config::parse(canonical)?;
+        let mut config = Config::parse(canonical)?;
+        if let Some(added) = form.added {
+            config.read_added(added.get())?;
+        }
         let named: BTreeMap<String, Vec<Vec<String>>> = serde_json::from_str(table_text)?;
         let mut tables = BTreeMap::new();
         for (name, rows) in named {
@@ -421,6 +449,11 @@ impl Published {
         self.node_index.keys().filter_map(|id| self.node(id))
     }
 
+    /// The ids of [`Self::nodes`].
+    pub fn node_ids(&self) -> impl Iterator<Item = &NodeId> {
+        self.node_index.keys()
+    }
+
     /// The partitions that `node` may hold data of, in ascending order.
     #[must_use]
     pub fn partitions_of(&self, node: &NodeId) -> Vec<PartitionId> {
@@ -456,12 +489,20 @@ impl Published {
 
 /// Corrects the hash in a document for the fuzzer. `None` if the bytes do not have the right shape.
 pub(crate) fn rehashed(bytes: &[u8]) -> Option<Vec<u8>> {
-    let FormIn { mut epoch, configuration, table, migration, cluster, restored_from } =
+    let FormIn { mut epoch, configuration, added, table, migration, cluster, restored_from } =
         serde_json::from_slice(bytes).ok()?;
     epoch.sha256 = hex(&sha256(configuration.get(), table.get(), migration.as_ref()));
     let migration = migration.as_ref();
-    serde_json::to_vec(&Form { epoch, configuration, table, migration, cluster, restored_from })
-        .ok()
+    serde_json::to_vec(&Form {
+        epoch,
+        configuration,
+        added,
+        table,
+        migration,
+        cluster,
+        restored_from,
+    })
+    .ok()
 }
 
 /// Checks that the migration fits the configuration.

@@ -7,6 +7,7 @@
 //! of two or three.
 
 mod automatic;
+mod files;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -68,6 +69,7 @@ const ROOT_KEYS: &[&str] = &[
     "backups",
     "auto_replace",
     "autoscale",
+    "files",
 ];
 const DEPLOYMENT_KEYS: &[&str] = &[
     "read_repair",
@@ -101,6 +103,15 @@ impl Config {
         let config = read(&root)?;
         validate::check(&config, &root)?;
         Ok(config)
+    }
+
+    /// Reads the keys that are published beside the others. Those of later releases are ignored.
+    pub(super) fn read_added(&mut self, text: &str) -> Result<(), ConfigError> {
+        let root = yaml::parse(text)?;
+        let Data::Map(entries) = &root.data else { return Ok(()) };
+        let found = entries.iter().find(|entry| entry.key == "files");
+        self.cluster.files = found.map(|entry| files::files("files", &entry.value)).transpose()?;
+        Ok(())
     }
 
     /// Checks a configuration that a program has built or changed.
@@ -196,6 +207,7 @@ fn cluster(fields: &Fields<'_>) -> Result<ClusterSettings, ConfigError> {
         backups: fields.optional("backups", backups)?.unwrap_or_default(),
         auto_replace: fields.optional("auto_replace", automatic::auto_replace)?.flatten(),
         autoscale: fields.optional("autoscale", automatic::autoscale)?.flatten(),
+        files: fields.optional("files", files::files)?,
     })
 }
 
@@ -240,7 +252,10 @@ fn store(path: &str, value: &Value) -> Result<StoreSettings, ConfigError> {
     if matches!(value.data, Data::Scalar { .. }) {
         return Ok(StoreSettings { url: store_url(path, value)?, ..StoreSettings::default() });
     }
-    let fields = Fields::new(path, value, STORE_KEYS)?;
+    store_in(&Fields::new(path, value, STORE_KEYS)?)
+}
+
+fn store_in(fields: &Fields<'_>) -> Result<StoreSettings, ConfigError> {
     let flag = |key| Ok(fields.optional(key, boolean)?.unwrap_or(false));
     Ok(StoreSettings {
         url: fields.required("url", store_url)?,

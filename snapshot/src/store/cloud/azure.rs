@@ -2,8 +2,6 @@
 //!
 //! Beside the names that `object_store` knows, it takes those of Azure's own tools, and a connection string.
 
-use std::sync::Arc;
-
 use object_store::{
     azure::{AzureConfigKey as Key, MicrosoftAzureBuilder},
     client::ClientConfigKey,
@@ -35,7 +33,7 @@ pub(super) fn client(
     let builder = builder(settings, container, environment)?;
     let is_given = CREDENTIALS.iter().any(|key| builder.get_config_value(key).is_some());
     let lacks = (!is_given).then_some("AZURE_STORAGE_KEY or AZURE_STORAGE_CONNECTION_STRING");
-    Ok(Client { store: Arc::new(builder.build().map_err(|it| unusable(settings, &it))?), lacks })
+    Ok(Client::new(builder.build().map_err(|it| unusable(settings, &it))?, lacks))
 }
 
 fn builder(

@@ -1,6 +1,6 @@
 //! Configures the client of `gs://` from the settings and the variables `GOOGLE_*`.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
 use object_store::{
     client::ClientConfigKey,
@@ -29,7 +29,7 @@ pub(super) fn client(
     let is_given = CREDENTIALS.iter().any(|key| builder.get_config_value(key).is_some())
         || builder.get_config_value(&Key::SkipSignature).is_some_and(|skips| skips != "false");
     let lacks = (!is_given && !is_logged_in).then_some("GOOGLE_APPLICATION_CREDENTIALS");
-    Ok(Client { store: Arc::new(builder.build().map_err(|it| unusable(settings, &it))?), lacks })
+    Ok(Client::new(builder.build().map_err(|it| unusable(settings, &it))?, lacks))
 }
 
 fn builder(

@@ -1,7 +1,5 @@
 //! Configures the client of `s3://` from the settings and the variables `AWS_*`.
 
-use std::sync::Arc;
-
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, S3ConditionalPut};
 
 use super::{
@@ -17,7 +15,7 @@ pub(super) fn client(
     let lacks =
         asks_role(settings, &environment).then_some("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
     let store = s3_builder(settings, bucket, environment)?.build();
-    Ok(Client { store: Arc::new(store.map_err(|error| unusable(settings, &error))?), lacks })
+    Ok(Client::new(store.map_err(|error| unusable(settings, &error))?, lacks))
 }
 
 /// True if the client must ask this machine's role for credentials, because it has no others.

@@ -120,6 +120,9 @@ async fn create(args: CreateArgs) -> Result<ExitCode, Failure> {
             1u32 << backup.partitions_log2
         ),
     }
+    if let Some(note) = pointers_note(&backup) {
+        eprintln!("note: {note}");
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -187,6 +190,9 @@ async fn show(args: NamedArgs) -> Result<ExitCode, Failure> {
     println!("partitions {} of {}", backup.partitions.len(), 1u32 << backup.partitions_log2);
     if !backup.not_stepped.is_empty() {
         println!("no step    {}", shown(&backup.not_stepped));
+    }
+    if let Some(note) = pointers_note(&backup) {
+        println!("files      {note}");
     }
     println!("\n{:>9} {:>9} {:>9}  CHECKPOINT", "PARTITION", "STEP", "MANIFEST");
     for (partition, held) in &backup.partitions {
@@ -301,12 +307,27 @@ fn as_json(backup: &Backup) -> Value {
         "cluster": format!("{:032x}", backup.cluster.0),
         "partitions_of_cluster": 1u32 << backup.partitions_log2,
         "not_stepped": backup.not_stepped,
+        "points_to_files_in": files_of(backup),
         "partitions": backup.partitions.iter().map(|(partition, held)| json!({
             "partition": partition.0,
             "step": held.step.0,
             "manifest": held.checkpoint.manifest,
             "checkpoint": format!("{:032x}", held.checkpoint.id),
         })).collect::<Vec<_>>(),
+    })
+}
+
+/// The folder of the SQLite files that were segments when the backup was made.
+fn files_of(backup: &Backup) -> Option<String> {
+    let document = tako_types::config::Published::decode(backup.configuration.as_ref()?).ok()?;
+    Some(document.config.cluster.files.as_ref()?.store.url.clone())
+}
+
+fn pointers_note(backup: &Backup) -> Option<String> {
+    files_of(backup).map(|url| {
+        format!(
+            "the backup holds pointers to the files in {url}, not their bytes; back those up too"
+        )
     })
 }
 

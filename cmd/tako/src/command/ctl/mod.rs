@@ -4,6 +4,7 @@
 mod attach;
 mod backup;
 mod detach;
+mod files;
 mod layout;
 mod locate;
 mod log;
@@ -72,6 +73,8 @@ enum CtlCommand {
     Replay(replay::ReplayArgs),
     /// List keys
     Ls(ls::LsArgs),
+    /// Show, scan and take the SQLite files that are segments
+    Files(files::FilesArgs),
     /// Show the nodes that hold a key
     Locate(locate::LocateArgs),
     /// Show the share of the partitions that each bucket has
@@ -101,6 +104,7 @@ pub(crate) async fn run(args: CtlArgs) -> Result<ExitCode, Failure> {
         CtlCommand::Delete(args) => value::delete(args).await,
         CtlCommand::Replay(args) => replay::run(args).await,
         CtlCommand::Ls(args) => ls::run(args).await,
+        CtlCommand::Files(args) => files::run(args).await,
         CtlCommand::Locate(args) => locate::run(args).await,
         CtlCommand::Ring(args) => ring::run(args).await,
         CtlCommand::SafeToStop(args) => safe_to_stop::run(args).await,

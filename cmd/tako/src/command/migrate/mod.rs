@@ -24,11 +24,12 @@ use tako_types::{
     config::{Config, Deployment, Migration, Phase, Published},
 };
 
+pub(crate) use self::steer::steer_to;
 use self::{
     orders::{Begin, Goal, begin, check_cluster, conflict, wanted},
     plan::{MigrationPlan, plan},
     progress::{Until, wait},
-    steer::{SteerArgs, go, steer_to},
+    steer::{SteerArgs, go},
 };
 use super::{
     check,

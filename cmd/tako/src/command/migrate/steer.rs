@@ -104,7 +104,7 @@ pub(super) async fn go(goal: Goal, args: SteerArgs) -> Result<ExitCode, Failure>
 }
 
 /// Sends the order. If the migration changes its phase at the same time, the order is made and sent again.
-pub(super) async fn steer_to(
+pub(crate) async fn steer_to(
     coordinators: &Coordinators,
     goal: Goal,
     lost: &BTreeSet<NodeId>,

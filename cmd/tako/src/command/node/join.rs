@@ -21,11 +21,11 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub(super) struct JoinArgs {
-    /// Join the cluster of this coordinator, without an entry in its configuration; repeat it for several
+    /// Join the cluster of this coordinator or node, without an entry in its configuration; repeat it for several
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port, value_delimiter = ',', group = "ConfigSourceArgs")]
     pub(super) join: Vec<String>,
     /// With --join: the name or address by which others reach this node [default: the address that reaches
-    /// the coordinator]
+    /// the one of --join]
     #[arg(long, value_name = "HOST", value_parser = host, conflicts_with_all = CONFIGURED)]
     advertise: Option<String>,
     /// With --join: the port for other processes [default: a free one, as for --port]

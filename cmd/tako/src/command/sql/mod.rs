@@ -12,6 +12,8 @@ mod screen;
 mod server;
 mod shell;
 
+pub(super) use self::render::printable;
+
 use std::{
     io::{self, IsTerminal as _, Read as _},
     process::ExitCode,
@@ -19,11 +21,7 @@ use std::{
 
 use clap::Args;
 
-use self::{
-    render::{Style, printable},
-    server::Server,
-    shell::Shell,
-};
+use self::{render::Style, server::Server, shell::Shell};
 use crate::{failure::Failure, security::AskArgs};
 
 const AFTER_HELP: &str = "\

@@ -163,7 +163,7 @@ fn text_in(json: &str) -> Option<String> {
 }
 
 /// Escapes control characters, so that stored text cannot steer the terminal.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() { out.extend(c.escape_default()) } else { out.push(c) }

@@ -1,6 +1,7 @@
 //! Carries out the shell's commands, and keeps its state: connected segments, format, last query.
 
 mod files;
+mod import;
 mod place;
 mod rows;
 mod store;
@@ -159,6 +160,7 @@ impl<'a> Shell<'a> {
             }
             "INFILE" => self.run_file(unquoted(rest))?,
             "EXPORT" => self.export(unquoted(rest))?,
+            "IMPORT" => self.import(&words(rest))?,
             "REGISTER" => self.register(&words(rest))?,
             "PROMOTE" | "RELEASE" | "SHRED" => self.manage(&word, words(rest))?,
             "SAVEPOINT" => {

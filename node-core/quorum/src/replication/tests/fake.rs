@@ -86,9 +86,10 @@ impl Fake {
         }
         let known = knows.front()?;
         match request {
-            Request::Configuration { .. } => {
-                Some(Ok(Response::Configuration { document: Some(known.encode().into()) }))
-            }
+            Request::Configuration { .. } => Some(Ok(Response::Configuration {
+                document: Some(known.encode().into()),
+                coordinators: Vec::new(),
+            })),
             _ if judged && epoch < known.epoch.number => {
                 let mut asked = self.asked.lock().expect("no test panics holding it");
                 *asked.entry("refused").or_default() += 1;

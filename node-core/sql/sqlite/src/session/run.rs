@@ -10,7 +10,7 @@ use super::{
     params::Params,
     prepared::KeptStatements,
     rebuild::{CURE, Rebuilds},
-    text::{Statements, dot_command, may_insert},
+    text::{Statements, dot_command, may_insert, misplaced_vacuum},
     together,
 };
 use crate::{guard::Findings, output::Output, raw, skip_comments};
@@ -118,6 +118,9 @@ impl Run<'_> {
         }
         if self.script.is_read_only && !statement.readonly() {
             return Err(ScriptError::Writes.into());
+        }
+        if let Some(error) = misplaced_vacuum(sql) {
+            return Err(error.into());
         }
         if let Some(checks) = findings.foreign_keys.filter(|_| !is_explained) {
             return self.set_foreign_keys(checks);

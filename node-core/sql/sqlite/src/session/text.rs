@@ -94,6 +94,19 @@ pub(super) fn dot_command(sql: &str) -> Option<String> {
     Some(format!(".{name} is a command of the sqlite3 program, not SQL; {instead}"))
 }
 
+/// True for `VACUUM` and `VACUUM main`.
+pub(super) fn is_plain_vacuum(sql: &str) -> bool {
+    let rest = after_word(sql, "vacuum").map(|rest| after_word(rest, "main").unwrap_or(rest));
+    rest.is_some_and(|rest| skip_comments(rest).trim_end_matches(';').is_empty())
+}
+
+/// The advice for a `VACUUM` that reaches SQLite.
+pub(super) fn misplaced_vacuum(sql: &str) -> Option<ScriptError> {
+    let text = "VACUUM must be the only statement of its script, and has no INTO; GET /segments/<id> returns the \
+        database as a file";
+    after_word(sql, "vacuum").map(|_| ScriptError::Sql(text.into()))
+}
+
 /// True if a statement begins as an insert can.
 pub(super) fn may_insert(sql: &str) -> bool {
     ["insert", "replace", "with"].iter().any(|word| after_word(sql, word).is_some())

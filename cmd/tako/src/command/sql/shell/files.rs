@@ -25,7 +25,7 @@ use crate::failure::Failure;
 const DEPTH_MAX: usize = 16;
 
 /// The path of a name, in which `~/` is the home folder.
-fn path_of(name: &str) -> PathBuf {
+pub(super) fn path_of(name: &str) -> PathBuf {
     let home = name.strip_prefix("~/").zip(std::env::home_dir());
     home.map_or_else(|| name.into(), |(rest, home)| home.join(rest))
 }

@@ -90,7 +90,7 @@ impl Shell<'_> {
         Ok(Some(version))
     }
 
-    fn schema_of_new_segments(&self) -> Result<String, Failure> {
+    pub(super) fn schema_of_new_segments(&self) -> Result<String, Failure> {
         self.server.text(Method::GET, &format!("/schemas/{}", escaped(&self.args.schema)))
     }
 }

@@ -103,6 +103,7 @@ impl Scene {
                 http_port: 0,
                 disk_fault: None,
                 store_fault: None,
+                brief: None,
             };
             self.serving.replica_client.membership.on_gossip(state, None);
         }

@@ -1,0 +1,369 @@
+//! SQLite files in a folder or a bucket are segments: found, read in place, written, replaced and promoted.
+
+use std::{
+    fs,
+    path::PathBuf,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use bytes::Bytes;
+use rusqlite::Connection;
+use serde_json::Value;
+use tako_snapshot::{Store, StoreSettings};
+
+use crate::{
+    s3_server::S3Server,
+    sql::rows,
+    support::{Cluster, http, wait_for},
+};
+
+/// A database whose table `t` has `count` rows of a kilobyte, each with this number.
+fn database(number: u32, count: u32) -> Vec<u8> {
+    made_by(&format!(
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, n, pad); \
+         WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < {count}) \
+         INSERT INTO t SELECT i, {number}, zeroblob(1000) FROM s"
+    ))
+}
+
+fn made_by(script: &str) -> Vec<u8> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    Connection::open(&file).expect("a database").execute_batch(script).expect("it runs");
+    fs::read(&file).expect("its bytes")
+}
+
+/// A cluster, and the folder that its setting `files` names.
+struct Site {
+    cluster: Cluster,
+    folder: PathBuf,
+}
+
+impl Site {
+    fn start(nodes: usize, settings: &str) -> Self {
+        let mut cluster = Cluster::new(nodes);
+        let folder = cluster.config().with_file_name("crawls");
+        fs::create_dir(&folder).expect("a folder");
+        cluster.more = format!("files: {{url: 'file://{}', {settings}}}\n", folder.display());
+        cluster.configure("1s", nodes);
+        cluster.start();
+        Self { cluster, folder }
+    }
+
+    /// Replaces a file in one step.
+    fn put(&self, path: &str, bytes: &[u8]) {
+        let (draft, place) = (self.folder.join("draft"), self.folder.join(path));
+        fs::create_dir_all(place.parent().expect("a folder")).expect("made");
+        fs::write(&draft, bytes).and_then(|()| fs::rename(draft, place)).expect("written");
+    }
+
+    fn scan(&self) -> String {
+        scan(&self.cluster)
+    }
+
+    fn rows(&self, segment: &str, script: &str) -> String {
+        rows(self.cluster.proxy, segment, script)
+    }
+
+    fn ask(&self, method: &str, path: &str, body: &str) -> (u16, String) {
+        let (status, body) =
+            http(method, self.cluster.proxy, path, body.as_bytes()).expect("an answer");
+        (status, String::from_utf8_lossy(&body).into_owned())
+    }
+}
+
+/// Scans, and returns the numbers of new and replaced segments, and each problem as `kind path`.
+fn scan(cluster: &Cluster) -> String {
+    let report: Value = wait_for("a scan without failures", || {
+        let (code, said) = cluster.order(&["ctl", "files", "scan", "--output", "json"]);
+        let json = said
+            .split("\nso far")
+            .next()
+            .filter(|it| code == Some(0) && !it.contains("\"failed\""))?;
+        serde_json::from_str(json).ok()
+    });
+    let (counts, problems) =
+        (&report["last"]["counts"], report["last"]["problems"].as_array().expect("a list"));
+    let problems =
+        problems.iter().map(|it| format!(", {} {}", it["kind"], it["path"]).replace('"', ""));
+    format!(
+        "{} new, {} replaced{}",
+        counts["new"],
+        counts["replaced"],
+        problems.collect::<String>()
+    )
+}
+
+#[test]
+fn a_file_is_a_segment_until_it_is_written_and_then_a_newer_one_is_a_conflict() {
+    let site = Site::start(3, "scan: off, cold: ^old");
+    let (small, large) = (database(1, 3), database(2, 4_000));
+    site.put("a.sqlite", &small);
+    site.put("2026/01/b.sqlite", &large);
+    site.put("old.sqlite", &small);
+    assert_eq!(site.scan(), "3 new, 0 replaced");
+    assert_eq!(site.scan(), "0 new, 0 replaced");
+    let all = site.ask(
+        "POST",
+        "/sql/?match=.&format=csv&reduce=SELECT+sum(s)+FROM+results",
+        "SELECT sum(n) s FROM t",
+    );
+    assert!(all.1.ends_with("\r\n8006\r\n"), "{all:?}");
+    assert!(http("GET", site.cluster.proxy, "/segments/b", b"").expect("the file").1 == large);
+
+    assert_eq!(site.rows("old", "SELECT count(*) FROM t"), "3");
+    for (method, path, body) in
+        [("POST", "/sql/old", "DELETE FROM t"), ("PUT", "/segments/old", "")]
+    {
+        let (status, text) = site.ask(method, path, body);
+        assert!(status == 403 && text.contains("files.cold"), "{status} {text}");
+    }
+
+    site.rows("a", "UPDATE t SET n = 5 WHERE id = 1");
+    let transaction = ["BEGIN IMMEDIATE", "UPDATE t SET n = 3 WHERE id = 1", "COMMIT"];
+    let requests =
+        transaction.map(|sql| serde_json::json!({ "type": "execute", "stmt": { "sql": sql } }));
+    let (status, text) = site.ask(
+        "POST",
+        "/db/b/v2/pipeline",
+        &serde_json::json!({ "requests": requests }).to_string(),
+    );
+    assert!(status == 200 && !text.contains("\"error\""), "{text}");
+    assert!(fs::read(site.folder.join("2026/01/b.sqlite")).expect("the file") == large);
+    fs::remove_dir_all(site.folder.join("2026")).expect("deleted");
+    assert_eq!(site.rows("b", "SELECT sum(n) FROM t"), "8001");
+
+    site.put("a.sqlite", &database(7, 1));
+    site.put("old.sqlite", &database(8, 1));
+    assert_eq!(site.scan(), "0 new, 1 replaced, conflict a.sqlite");
+    assert_eq!(
+        [site.rows("a", "SELECT sum(n) FROM t"), site.rows("old", "SELECT n FROM t")],
+        ["7", "8"]
+    );
+    assert_eq!(site.rows("a", "SELECT count(*) FROM t"), "3");
+    assert_eq!(site.ask("POST", "/segments/a?promote", "").0, 409);
+    site.cluster.must_order(&["ctl", "files", "take", "a.sqlite"]);
+    assert_eq!(site.rows("a", "SELECT count(*) FROM t"), "1");
+    assert_eq!(site.cluster.order(&["ctl", "files", "take", "../a.sqlite"]).0, Some(2));
+
+    assert_eq!(site.ask("DELETE", "/segments/a", "").0, 204);
+    assert_eq!(site.scan(), "0 new, 0 replaced");
+    assert_eq!(site.ask("GET", "/segments/a", "").0, 404);
+    site.put("a.sqlite", &database(9, 1));
+    assert_eq!(site.scan(), "1 new, 0 replaced");
+
+    let store = site.cluster.var().join("store");
+    let backup = crate::support::tako(&[
+        "ctl",
+        "backup",
+        "create",
+        "--store",
+        store.to_str().expect("a name"),
+    ]);
+    assert!(
+        String::from_utf8_lossy(&backup.stderr).contains("pointers to the files"),
+        "{backup:?}"
+    );
+}
+
+#[test]
+fn bad_files_are_named_and_a_lost_one_is_an_error() {
+    let site = Site::start(1, "scan: off");
+    let good = database(1, 3_000);
+    let in_wal_mode = made_by("PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 4 n");
+    for (path, bytes) in [
+        ("good.sqlite", &good[..]),
+        ("empty.sqlite", &[]),
+        ("encrypted.sqlite", &[0x5a; 4096]),
+        ("half.sqlite", &good[..10_000]),
+        ("truncated.sqlite", &good[..8192]),
+        ("wal.sqlite", &in_wal_mode),
+        ("open.sqlite", &in_wal_mode),
+        ("open.sqlite-wal", b"\x37\x7f\x06\x82"),
+        (".sqlite", &good),
+        ("odd%2Fname ü.sqlite", &good),
+        ("notes.txt", b"none"),
+    ] {
+        site.put(path, bytes);
+    }
+    let refused = ", refused .sqlite, refused empty.sqlite, refused encrypted.sqlite, refused half.sqlite, \
+                   refused open.sqlite, refused truncated.sqlite";
+    assert_eq!(site.scan(), format!("3 new, 0 replaced{refused}, wal wal.sqlite"));
+    assert!(
+        site.cluster
+            .must_order(&["ctl", "files"])
+            .contains("truncated.sqlite: the file is incomplete")
+    );
+    assert_eq!(site.rows("wal", "SELECT n FROM t"), "4");
+    assert_eq!(site.rows("odd%2Fname%20%C3%BC", "SELECT count(*) FROM t"), "3000");
+
+    site.put("z/good.sqlite", &database(2, 1));
+    assert_eq!(site.scan(), format!("0 new, 0 replaced{refused}, duplicate z/good.sqlite"));
+    assert_eq!(site.rows("good", "SELECT n FROM t WHERE id = 1"), "1");
+    fs::remove_file(site.folder.join("good.sqlite")).expect("deleted");
+    let (status, text) = site.ask("POST", "/sql/good", "SELECT count(*) FROM t");
+    assert!(status == 500 && text.contains("good.sqlite: the file is gone"), "{status} {text}");
+    assert_eq!(site.scan(), format!("0 new, 1 replaced{refused}"));
+    assert_eq!(site.rows("good", "SELECT n FROM t"), "2");
+
+    // Both are in the memory of an SQL process by now.
+    fs::remove_file(site.folder.join("wal.sqlite")).expect("deleted");
+    site.put("z/good.sqlite", b"no database");
+    assert_eq!(
+        site.scan(),
+        format!("0 new, 0 replaced{refused}, missing wal.sqlite, refused z/good.sqlite")
+    );
+    for (segment, says) in [("wal", "is gone"), ("good", "is no SQLite database")] {
+        for script in ["SELECT n FROM t", "CREATE TABLE u (x)"] {
+            let (status, text) = site.ask("POST", &format!("/sql/{segment}"), script);
+            assert!(status == 500 && text.contains(says), "{status} {text}");
+        }
+    }
+    site.put("wal.sqlite", &database(6, 1));
+    assert_eq!(site.rows("wal", "SELECT n FROM t"), "6");
+}
+
+#[test]
+fn no_query_mixes_two_versions_of_a_file_that_is_overwritten_in_place() {
+    const VERSIONS: u32 = 8;
+    let site = Site::start(1, "scan: 1s");
+    let versions: Vec<_> = (1..=VERSIONS).map(|number| database(number, 3_000)).collect();
+    site.put("a.sqlite", &versions[0]);
+    let query = "SELECT min(n) || ' ' || max(n) || ' ' || count(*) FROM t";
+    let sees = |number: u32| {
+        site.ask("POST", "/sql/a?format=csv", query)
+            .1
+            .ends_with(&format!("{number} {number} 3000\r\n"))
+    };
+    wait_for("the first scan", || sees(1).then_some(()));
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for _ in (0..2_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                let (status, text) = site.ask("POST", "/sql/a?format=csv", query);
+                let is_whole = |number| text.ends_with(&format!("\n{number} {number} 3000\r\n"));
+                assert!(
+                    if status == 200 { (1..=VERSIONS).any(is_whole) } else { 500 <= status },
+                    "{status} {text}"
+                );
+            }
+        });
+        for (number, bytes) in (1..).zip(&versions).skip(1) {
+            fs::write(site.folder.join("a.sqlite"), bytes).expect("written");
+            wait_for("the new version", || sees(number).then_some(()));
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
+}
+
+#[test]
+fn a_query_that_has_read_a_part_of_a_replaced_file_begins_again() {
+    let site = Site::start(1, "scan: off");
+    site.put("a.sqlite", &database(1, 3_000));
+    site.scan();
+    assert_eq!(site.rows("a", "SELECT n FROM t WHERE id = 1"), "1");
+    fs::write(site.folder.join("a.sqlite"), database(2, 3_000)).expect("written");
+    let (status, text) = site.ask("POST", "/sql/a?format=csv", "SELECT sum(n) FROM t");
+    assert!(status == 200 && text.ends_with("\n6000\r\n"), "{status} {text}");
+}
+
+#[test]
+fn changed_segments_become_files_that_are_no_news_and_a_newer_file_wins_if_it_may() {
+    let site = Site::start(3, "scan: off, promote_every: 1s, newer_file_wins: true");
+    site.put("x/a.sqlite", &database(1, 3));
+    site.scan();
+    site.rows("a", "UPDATE t SET n = 2");
+    site.rows("shop/1234", "CREATE TABLE t AS SELECT 5 n");
+    let sum_in = |path: &str| {
+        let copy = tempfile::NamedTempFile::new().ok()?;
+        fs::copy(site.folder.join(path), &copy).ok()?;
+        Connection::open(&copy)
+            .ok()?
+            .query_one("SELECT sum(n) FROM t", [], |row| row.get::<_, i64>(0))
+            .ok()
+    };
+    let promoted =
+        |sums| (sums == ["x/a.sqlite", "shop%2F1/shop%2F1234.sqlite"].map(sum_in)).then_some(());
+    wait_for("promotions", || promoted([Some(6), Some(5)]));
+    for _ in 0..4 {
+        site.rows("a", "UPDATE t SET n = n + 1");
+        assert_eq!(site.scan(), "0 new, 0 replaced");
+    }
+    assert_eq!(site.rows("a", "SELECT sum(n) FROM t"), "18");
+    wait_for("the last promotion", || promoted([Some(18), Some(5)]));
+
+    let site = Site::start(1, "scan: off, newer_file_wins: true");
+    site.rows("a", "CREATE TABLE t AS SELECT 5 n");
+    site.put("a.sqlite", &database(1, 1));
+    assert_eq!(site.scan(), "0 new, 1 replaced");
+    assert_eq!(site.rows("a", "SELECT n FROM t"), "1");
+}
+
+#[test]
+fn over_s3_a_scan_without_news_only_lists_and_a_row_needs_few_ranges() {
+    let Some(server) = S3Server::shared() else { return };
+    let (url, (access_key_id, secret_access_key)) = (server.url("crawls"), server.keys());
+    let settings = StoreSettings {
+        endpoint: Some(server.endpoint.clone()),
+        region: Some("us-east-1".to_owned()),
+        access_key_id,
+        secret_access_key,
+        path_style: Some(true),
+        allow_http: Some(true),
+        url: url.clone(),
+    };
+    let (store, runtime) = (
+        Store::open(&settings).expect("a store"),
+        tokio::runtime::Runtime::new().expect("a runtime"),
+    );
+    let put = |path: &str, bytes: Vec<u8>| {
+        let (length, bytes) = (bytes.len() as u64, Bytes::from(bytes));
+        let old =
+            runtime.block_on(store.file_entry(path)).expect("an answer").map(|entry| entry.tag);
+        runtime
+            .block_on(
+                store.replace_file((path, old.as_deref()), length, move |_| Ok(bytes.clone())),
+            )
+            .expect("stored");
+    };
+    put("a.sqlite", database(1, 10_000));
+    put("x/bad.sqlite", b"none".into());
+    let mut cluster = Cluster::new(1);
+    cluster.environment = server.environment();
+    cluster.more = format!("files: {{url: {url}, scan: off}}\n");
+    cluster.configure("1s", 1);
+    cluster.start();
+    let metric = |name: &str| {
+        let text =
+            String::from_utf8(http("GET", cluster.nodes[0].0, "/metrics", b"").expect("metrics").1)
+                .expect("text");
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok())
+            .expect("a number")
+    };
+    let gets = || metric("tako_file_requests_total{kind=\"get\"}");
+    assert_eq!(scan(&cluster), "1 new, 0 replaced, refused x/bad.sqlite");
+    let before = gets();
+    assert_eq!(scan(&cluster), "0 new, 0 replaced, refused x/bad.sqlite");
+    assert_eq!(gets(), before);
+
+    wait_for("the hybrid cache", || (0.0 < metric("tako_hybrid_cache_bytes")).then_some(()));
+    assert_eq!(rows(cluster.proxy, "a", "SELECT n FROM t WHERE id = 7000"), "1");
+    assert!(gets() <= before + 4.0, "{}", gets());
+    assert_eq!(rows(cluster.proxy, "a", "SELECT count(pad) FROM t"), "10000");
+    assert!(gets() <= before + 40.0, "{} requests for 160 blocks", gets());
+    // A transaction has a process of its own, which has none of the pages yet.
+    let open = r#"{"requests": [{"type": "execute", "stmt": {"sql": "BEGIN"}}, {"type": "execute", "stmt": {"sql": "SELECT n FROM t WHERE id = 7000"}}]}"#;
+    assert_eq!(
+        http("POST", cluster.proxy, "/db/a/v2/pipeline", open.as_bytes()).expect("an answer").0,
+        200
+    );
+    assert!(0.0 < metric("tako_hybrid_cache_hits_total"));
+
+    put("a.sqlite", database(2, 5));
+    assert_eq!(scan(&cluster), "0 new, 1 replaced, refused x/bad.sqlite");
+    rows(cluster.proxy, "a", "UPDATE t SET n = 3");
+    assert_eq!(http("POST", cluster.proxy, "/segments/a?promote", b"").expect("an answer").0, 200);
+    assert_eq!(scan(&cluster), "0 new, 0 replaced, refused x/bad.sqlite");
+    cluster.must_order(&["ctl", "files", "take", "a.sqlite"]);
+    assert_eq!(rows(cluster.proxy, "a", "SELECT sum(n) FROM t"), "15");
+}

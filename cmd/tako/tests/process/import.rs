@@ -1,0 +1,73 @@
+//! CSV and ndjson go into a segment whole or not at all, and `VACUUM` gives the room of deleted rows back.
+
+use std::fs;
+
+use crate::{
+    sql::rows,
+    support::{Cluster, http, tako},
+};
+
+fn post(port: u16, path: &str, body: &str) -> (u16, String) {
+    let (status, body) = http("POST", port, path, body.as_bytes()).expect("an answer");
+    (status, String::from_utf8(body).expect("text"))
+}
+
+#[test]
+fn a_file_is_loaded_whole_or_not_at_all_over_http_and_by_the_shell() {
+    let cluster = Cluster::started(1);
+    let port = cluster.proxy;
+    let (status, text) =
+        post(port, "/segments/a?import=my+%22t%22&dates=dmy", "n;day\r\n1,5;01/02/2024\r\n");
+    assert!(status == 200 && text.contains("\"rows\":1") && text.contains("2024-02-01"), "{text}");
+    assert_eq!(rows(port, "a", "SELECT * FROM \"my \"\"t\"\"\""), "1.5,2024-02-01");
+    assert_eq!(post(port, "/segments/a?import=t&decimal=dot", "").0, 400);
+
+    rows(port, "a", "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)");
+    let twice = "name,id\n\"two\nlines\",1\n\nb,1\n";
+    let (status, text) = post(port, "/segments/a?import=t", twice);
+    assert!(status == 409 && text.contains("line 5: UNIQUE"), "{text}");
+    let file = cluster.config().with_file_name("my rows.txt");
+    let shell = |content: &str| {
+        fs::write(&file, content).expect("written");
+        let command = format!("IMPORT '{}' t", file.display());
+        let done = tako(&["sql", "-u", &format!("127.0.0.1:{port}"), "-w", "a", "-c", &command]);
+        (
+            done.status.success(),
+            String::from_utf8([done.stdout, done.stderr].concat()).expect("text"),
+        )
+    };
+    let (is_done, said) = shell(twice);
+    assert!(!is_done && said.contains("my rows.txt, line 5: UNIQUE"), "{said}");
+    assert_eq!(rows(port, "a", "SELECT count(*) FROM t"), "0");
+    let (is_done, said) = shell("{\"id\": 1, \"name\": \"a\"}\n{\"name\": \"b\", \"more\": 1}\n");
+    assert!(is_done && said.contains("no column \"more\""), "{said}");
+    assert_eq!(rows(port, "a", "SELECT group_concat(id || name, ' ') FROM t"), "1a 2b");
+}
+
+#[test]
+fn vacuum_shortens_a_database_and_keeps_its_rows() {
+    let cluster = Cluster::started(3);
+    let port = cluster.proxy;
+    let length = || http("GET", port, "/segments/a", b"").expect("the file").1.len();
+    let fill = "CREATE TABLE t (id INTEGER PRIMARY KEY, pad); CREATE VIRTUAL TABLE words USING fts5(x); \
+                INSERT INTO words VALUES ('octopus'); PRAGMA user_version = 7; \
+                WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 3000) \
+                INSERT INTO t SELECT i, zeroblob(1000) FROM s";
+    rows(port, "a", fill);
+    rows(port, "a", "DELETE FROM t WHERE id % 2");
+    let before = length();
+    assert_eq!(post(port, "/sql/a", "-- tidy\nvacuum;").0, 200);
+    let halved = length();
+    assert!(halved < before / 3 * 2, "{before} to {halved}");
+    rows(port, "a", "DELETE FROM t WHERE 10 < id");
+    let hrana = r#"{"requests": [{"type": "execute", "stmt": {"sql": "VACUUM main"}}]}"#;
+    let (status, text) = post(port, "/db/a/v2/pipeline", hrana);
+    assert!(status == 200 && !text.contains("\"error\"") && length() < halved / 10, "{text}");
+    let all = "SELECT sum(id), (SELECT x FROM words('octopus')), user_version FROM t, pragma_user_version";
+    assert_eq!(rows(port, "a", all), "30,octopus,7");
+    for wrong in ["VACUUM INTO 'copy'", "DELETE FROM t; VACUUM"] {
+        let (status, text) = post(port, "/sql/a", wrong);
+        assert!(status == 400 && text.contains("only statement"), "{text}");
+    }
+    assert_eq!(post(port, "/sql/a?read", "VACUUM").0, 403);
+}

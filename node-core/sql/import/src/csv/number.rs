@@ -1,0 +1,75 @@
+//! Reads numbers as people write them. Codes that only look like numbers are none: `007`, `+4930`, 20 digits.
+
+use crate::options::Decimal;
+
+/// Signs between thousands, besides the point or comma that is not the decimal sign.
+const GROUP_SIGNS: [char; 5] = ['\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
+
+/// A number, in SQL's form.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Number {
+    pub(crate) sql: String,
+    /// True if the cell has a decimal sign.
+    pub(crate) has_decimals: bool,
+}
+
+impl Number {
+    pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Self> {
+        if !cell.starts_with(|c: char| c.is_numeric() || "-−－.,".contains(c)) {
+            return None;
+        }
+        let cell: String = cell.chars().map(narrow).collect();
+        let (point, group) = if decimal == Decimal::Point { ('.', ',') } else { (',', '.') };
+        let (sign, rest) = cell.split_at(usize::from(cell.starts_with('-')));
+        let (rest, exponent) = rest.split_at(rest.find(['e', 'E']).unwrap_or(rest.len()));
+        let (whole, decimals) =
+            rest.split_once(point).map_or((rest, None), |(whole, it)| (whole, Some(it)));
+        // A plain space alone is more often that of a telephone number.
+        let is_group_sign =
+            |c| c == group || GROUP_SIGNS.contains(&c) || (c == ' ' && decimals.is_some());
+        let groups: Vec<&str> = whole.split(is_group_sign).collect();
+        let are_thousands =
+            (1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|it| it.len() == 3);
+        let is_address = group == '.' && groups.len() == 4 && decimals.is_none();
+        let (whole, fraction) = (groups.concat(), decimals.unwrap_or_default());
+        let is_code = 1 < whole.len() && whole.starts_with('0');
+        if (1 < groups.len() && !are_thousands) || is_address || is_code || decimals == Some("") {
+            return None;
+        }
+        if !whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let sql = format!(
+            "{sign}{whole}{}{fraction}{exponent}",
+            if decimals.is_some() { "." } else { "" }
+        );
+        Self::is_plain(&sql).then_some(Self { sql, has_decimals: decimals.is_some() })
+    }
+
+    /// True if SQLite reads this text as a number, and no digit of an integer gets lost.
+    pub(crate) fn is_plain(text: &str) -> bool {
+        match text.contains(['.', 'e', 'E']) {
+            true => text.parse::<f64>().is_ok_and(f64::is_finite),
+            false => text.parse::<i64>().is_ok(),
+        }
+    }
+
+    pub(crate) fn value(&self) -> f64 {
+        self.sql.parse().unwrap_or_default()
+    }
+
+    /// The type of a column for it. Programs write `12.0` for integers, and people `12.00` for money.
+    pub(crate) fn kind(&self) -> &'static str {
+        let is_whole = self.sql.strip_suffix(".0").unwrap_or(&self.sql).parse::<i64>().is_ok();
+        if is_whole { "INTEGER" } else { "REAL" }
+    }
+}
+
+/// The ASCII form of a full-width character, or of the minus sign.
+fn narrow(c: char) -> char {
+    match c {
+        '−' => '-',
+        '！'..='～' => char::from_u32(u32::from(c) - 0xfee0).unwrap_or(c),
+        _ => c,
+    }
+}

@@ -1,0 +1,47 @@
+//! The part of `VACUUM` that SQLite does: it writes a compact copy of the database. The node then stores that copy.
+
+use std::{io, os::unix::fs::FileExt as _, sync::Arc};
+
+use super::{Failure, Script, ScriptError, Session, failure::unsent, text::is_plain_vacuum};
+use crate::{output::PIECE_BYTES, split, vfs};
+
+impl Script {
+    /// True if its only statement is `VACUUM`.
+    #[must_use]
+    pub fn is_vacuum(&self) -> bool {
+        /// Longer texts are not split here, so that other scripts pay nothing.
+        const BYTES_MAX: usize = 1 << 10;
+        let sql = match self.program.as_deref().map(|it| (&it.statements[..], it.is_transaction)) {
+            None => &self.sql,
+            Some(([only], false)) if !only.is_described => &only.sql,
+            Some(_) => return false,
+        };
+        let has_the_word =
+            || sql.as_bytes().windows(6).any(|it| it.eq_ignore_ascii_case(b"vacuum"));
+        sql.len() <= BYTES_MAX
+            && has_the_word()
+            && matches!(split(sql)[..], [only] if is_plain_vacuum(only))
+    }
+}
+
+impl Session {
+    /// Sends the file that `VACUUM INTO` writes.
+    pub(super) fn send_compact_copy(
+        &self,
+        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<(), Failure> {
+        let unusable = |error| ScriptError::of_temporary(&error);
+        let file = Arc::new(tempfile::tempfile().map_err(unusable)?);
+        let vacuum = || self.connection.execute_batch("VACUUM INTO 'copy'");
+        self.guard.trusting(|| vfs::with_copy(&file, vacuum))?;
+        let (mut piece, mut at) = (vec![0; PIECE_BYTES], 0);
+        loop {
+            let length = file.read_at(&mut piece, at).map_err(unusable)?;
+            if length == 0 {
+                return Ok(());
+            }
+            sink(&piece[..length]).map_err(|error| unsent(&error))?;
+            at += length as u64;
+        }
+    }
+}

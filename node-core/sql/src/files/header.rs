@@ -1,0 +1,76 @@
+//! Judges by its first 100 bytes if a file is a whole SQLite database.
+
+use tako_snapshot::{
+    Store,
+    store::{FileEntry, FileError},
+};
+use tako_sqlite::page_bytes_of;
+use tako_types::limits::SEGMENT_BYTES_MAX;
+
+use super::take::Outcome;
+
+const HEADER_BYTES: u64 = 100;
+
+/// The facts of a usable file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Header {
+    pub(super) page_bytes: u32,
+    pub(super) page_count: u32,
+    pub(super) is_in_wal_mode: bool,
+}
+
+impl Header {
+    /// Reads the header of a file. The inner error is the outcome of a file that cannot be used.
+    pub(super) async fn read(
+        store: &Store,
+        entry: &FileEntry,
+    ) -> Result<Result<Self, Outcome>, FileError> {
+        let header = match Self::of(&start_of(store, entry).await?, entry.bytes) {
+            Ok(header) => header,
+            Err(why) => return Ok(Err(Outcome::Refused(why))),
+        };
+        // A bucket gets whole files, so only a folder can show one in the middle of a transaction.
+        let log =
+            if header.is_in_wal_mode { Some("wal") } else { store.is_local().then_some("journal") };
+        if let Some(log) = log
+            && let Some(beside) = store.file_entry(&format!("{}-{log}", entry.path)).await?
+            && start_of(store, &beside).await?.first().is_some_and(|byte| *byte != 0)
+        {
+            return Ok(Err(Outcome::InUse(format!(
+                "the file is incomplete without {}; close the program that writes it, or store a copy that \
+                 VACUUM INTO has made",
+                beside.path
+            ))));
+        }
+        Ok(Ok(header))
+    }
+
+    fn of(start: &[u8], bytes: u64) -> Result<Self, String> {
+        if bytes == 0 {
+            return Err("the file is empty".into());
+        }
+        if SEGMENT_BYTES_MAX < bytes {
+            return Err(format!(
+                "the file has {bytes} bytes; a segment has at most {SEGMENT_BYTES_MAX}"
+            ));
+        }
+        let page_bytes = page_bytes_of(start, bytes)? as u32;
+        let page_count = u32::try_from(bytes / u64::from(page_bytes)).unwrap_or(u32::MAX);
+        let number = |at: usize| start[at..].first_chunk().copied().map_or(0, u32::from_be_bytes);
+        // The number of pages is valid if the last commit has written it.
+        if number(24) == number(92) && page_count < number(28) {
+            return Err(format!(
+                "the file is incomplete: it has {page_count} of its {} pages",
+                number(28)
+            ));
+        }
+        Ok(Self { page_bytes, page_count, is_in_wal_mode: start[18] == 2 })
+    }
+}
+
+async fn start_of(store: &Store, entry: &FileEntry) -> Result<bytes::Bytes, FileError> {
+    match entry.bytes.min(HEADER_BYTES) {
+        0 => Ok(bytes::Bytes::new()),
+        end => store.read_file((&entry.path, &entry.tag), 0..end).await,
+    }
+}

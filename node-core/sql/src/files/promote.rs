@@ -1,0 +1,198 @@
+//! Writes segments back to the folder of files, by order or at the interval `promote_every`.
+//!
+//! ```text
+//! is the file there known? ─► note the new file's hash in the head ─► replace the file ─► judge it as a scan would
+//! ```
+//! Invariants:
+//! - The hash comes first. So no scan takes the file for news, wherever a promotion stops.
+//! - A promotion replaces no file that its segment has not seen.
+
+use std::{collections::HashSet, sync::Arc};
+
+use tako_flatbuf::{ChangeOutcome, PromotedFile, SegmentFile, SegmentHead};
+use tako_node_core::replication::QuorumClient;
+use tako_snapshot::{Store, store::FileError};
+use tako_types::Version;
+
+use super::{
+    Root, content_of,
+    deleted::Deletion,
+    id_of, next_settings, segments_in,
+    stored::digest_of_local,
+    take::{Outcome, Rule},
+    writer_of,
+};
+use crate::{
+    SegmentError, SegmentId, Segments, TRIES, call::export, image::Image, load, lost_to_others,
+    off_the_runtime, parts::write, unchanged,
+};
+
+/// Promotions of unknown outcome that a head remembers.
+const PROMOTED_MAX: usize = 4;
+
+impl Segments {
+    /// Promotes the changed segments that this node writes, whenever the clock passes a multiple of the interval.
+    pub(super) async fn promote_when_due(self: &Arc<Self>, client: &Arc<QuorumClient>) {
+        let (mut clean, mut last_micros) = (HashSet::new(), client.clock().now_micros());
+        loop {
+            let Some(every) = next_settings(client).await.promote_every else { continue };
+            let (every, now) = (every.as_micros() as u64, client.clock().now_micros());
+            if std::mem::replace(&mut last_micros, now) / every == now / every {
+                continue;
+            }
+            if let Err(error) = self.promote_changed(client, &mut clean).await {
+                tracing::warn!("not all changed segments were promoted: {error}");
+            }
+        }
+    }
+
+    /// Returns the last error, after it has tried all. `clean` has the heads that need not be read again.
+    async fn promote_changed(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        clean: &mut HashSet<(u64, Version)>,
+    ) -> Result<(), SegmentError> {
+        let (replicas, before, mut result) =
+            (client.replica_client(), std::mem::take(clean), Ok(()));
+        for partition in replicas.config.current().partitions_of(&replicas.me) {
+            let listed = segments_in(client, partition).await;
+            for (id, version) in listed.map_err(|error| result = Err(error)).unwrap_or_default() {
+                if writer_of(client, &id).is_none_or(|node| node != replicas.me) {
+                    continue;
+                }
+                let name = version.map(|version| (id.key().digest(), version));
+                let promoted = async {
+                    if name.is_none_or(|name| !before.contains(&name))
+                        && has_news(&load(client, &id).await?.1)
+                    {
+                        self.promote(client, &id).await?;
+                    }
+                    Ok(())
+                };
+                match promoted.await {
+                    Ok(()) => clean.extend(name),
+                    Err(SegmentError::NotFound) => {}
+                    Err(error) => {
+                        result = Err(SegmentError::In(id.as_str().to_owned(), error.into()))
+                    }
+                }
+            }
+        }
+        result
+    }
+
+    /// Writes a segment to its file, unless that has all of it. Returns the version and the file's URL.
+    pub(crate) async fn promote(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+    ) -> Result<(Version, String), SegmentError> {
+        let root = Root::of(client)?;
+        let (version, head) = load(client, id).await?;
+        version.ok_or(SegmentError::NotFound)?;
+        let path = path_of(client, &root, id, &head).await?;
+        let url = format!("{}/{path}", root.store().url());
+        let old = self.known_file(client, &root, id, &path, &url).await?;
+        let (version, head) = load(client, id).await?;
+        if let Some(version) =
+            version.filter(|_| old.is_some() && head.file.is_some() && !has_news(&head))
+        {
+            return Ok((version, url));
+        }
+        let share = Image::share_for(client, &head).await?;
+        let (version, head, image) = self.read_image(client, id).await?;
+        let file = image.file().await?;
+        let (bytes, whole) = (file.bytes(), file.clone());
+        let digest = off_the_runtime(move || digest_of_local(&whole)).await??;
+        let promoted = PromotedFile { digest, bytes, content: content_of(&head) };
+        self.note_promotion(client, id, (&root, &path, old.as_deref()), promoted).await?;
+        let written = root
+            .store()
+            .replace_file((&path, old.as_deref()), bytes, move |range| file.read(range))
+            .await;
+        drop(share);
+        if let Err(FileError::Store(error)) = written {
+            return Err(error.into());
+        }
+        self.known_file(client, &root, id, &path, &url).await?;
+        written.map(|()| (version, url)).map_err(|_| SegmentError::FileReplaced)
+    }
+
+    /// Judges the file at a path, and returns its version. Fails if it has data that the segment has not seen.
+    async fn known_file(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        root: &Root,
+        id: &SegmentId,
+        path: &str,
+        url: &str,
+    ) -> Result<Option<String>, SegmentError> {
+        let Some(entry) = root.store().file_entry(path).await? else { return Ok(None) };
+        match self.take(client, root, (id, &entry), Rule::default()).await? {
+            Outcome::Known | Outcome::Taken { .. } | Outcome::Deleted => Ok(Some(entry.tag)),
+            Outcome::Changed => Err(SegmentError::FileReplaced),
+            _ => Err(SegmentError::Conflict(format!(
+                "{url} was written by another program, so it is not replaced; tako ctl files says what to do"
+            ))),
+        }
+    }
+
+    async fn note_promotion(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        (root, path, old): (&Root, &str, Option<&str>),
+        promoted: PromotedFile,
+    ) -> Result<(), SegmentError> {
+        let _turn = self.turn_for_head(client, id).await?;
+        for _ in 0..TRIES {
+            let (version, mut head) = load(client, id).await?;
+            version.ok_or(SegmentError::NotFound)?;
+            // The file of a deleted segment of this name must stay known while it is there.
+            let tag = old.unwrap_or_default().to_owned();
+            let file = head
+                .file
+                .get_or_insert_with(|| SegmentFile { tag, ..SegmentFile::default() }.into());
+            if file.holds_pages && file.content != promoted.content {
+                return Err(SegmentError::FileReplaced);
+            }
+            if !file.holds_pages {
+                (file.root, file.path) = (root.url().to_owned(), path.to_owned());
+            }
+            file.promoted.retain(|other| other.digest != promoted.digest);
+            file.promoted.insert(0, promoted);
+            file.promoted.truncate(PROMOTED_MAX);
+            let written = write(client, &id.key(), unchanged(version), Some(head.encode())).await?;
+            if let ChangeOutcome::Done { .. } = written {
+                return Ok(());
+            }
+        }
+        Err(lost_to_others())
+    }
+}
+
+/// True if a segment has writes that its file lacks.
+fn has_news(head: &SegmentHead) -> bool {
+    head.file.as_ref().map_or(0 < head.page_count, |file| file.content != content_of(head))
+}
+
+/// The path of a segment's file: the one that it has or had, otherwise Trough's.
+async fn path_of(
+    client: &QuorumClient,
+    root: &Root,
+    id: &SegmentId,
+    head: &SegmentHead,
+) -> Result<String, SegmentError> {
+    let known = match &head.file {
+        Some(file) => Some(file.clone()),
+        None => Deletion::load(client, id).await?.and_then(|deletion| deletion.file),
+    };
+    let (folder, name) = export::place(id, &root.store().url());
+    let path = known.map_or_else(|| Store::file_path(&folder, &name), |file| file.path);
+    match id_of(&path) {
+        Ok(named) if named == *id => Ok(path),
+        _ => Err(SegmentError::Invalid(
+            "the id is too long for the name of a file in this store".into(),
+        )),
+    }
+}

@@ -1,0 +1,57 @@
+//! `VACUUM`: replaces a segment by a compact copy of itself.
+//!
+//! ```text
+//! take the turn ─► SQLite writes the copy, as a reader ─► upload it, if the segment still has that content
+//! ```
+//! A commit could not do this for a large database, because it would change every page.
+
+use std::{io::Write as _, sync::Arc};
+
+use tako_flatbuf::Condition;
+use tako_node_core::replication::QuorumClient;
+use tako_sqlite::{Program, Script, Statement};
+
+use crate::{
+    Answer, Rows, SegmentError, SegmentId, Segments, SqliteFile, image::Image, off_the_runtime,
+};
+
+/// A statement without rows or effect.
+const NOTHING: &str = "PRAGMA synchronous = OFF";
+
+impl Segments {
+    /// Runs a script that is only `VACUUM`, as the writer of the segment.
+    pub(crate) async fn vacuum(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        script: Script,
+    ) -> Result<Answer, SegmentError> {
+        // The rows of the answer, in the client's format. They come first, so that nothing fails after the upload.
+        let statements = vec![Statement { sql: NOTHING.into(), ..Statement::default() }];
+        let program =
+            script.program.clone().map(|program| Program { statements, ..*program }.into());
+        let nothing = Script { sql: NOTHING.into(), program, is_read_only: true, ..script.clone() };
+        let rows = Rows::Whole(self.sql_pool()?.run_apart(&Image::default(), &nothing).await?);
+        let turn = self.turn_for_head(client, id).await?;
+        if turn.head.page_count == 0 {
+            return Ok(Answer { version: None, rows });
+        }
+        let Script { time_millis, token, .. } = script;
+        let copy =
+            Script { is_copy: true, is_read_only: true, time_millis, token, ..Script::default() };
+        let mut copy = self.read_here(client, id, copy).await?;
+        let mut file = off_the_runtime(tempfile::tempfile).await??;
+        while let Some(piece) = copy.rows.next().await? {
+            file = off_the_runtime(move || file.write_all(&piece).map(|()| file)).await??;
+        }
+        let same = Condition::OneOf(copy.version.into_iter().collect());
+        let file = SqliteFile::from_disk(file).await?;
+        match self.store_file(client, id, (same, turn.head.is_provisioned), file).await {
+            Ok(version) => Ok(Answer { version: Some(version), rows }),
+            Err(SegmentError::Exists) => Err(SegmentError::Unavailable(
+                "another node has written the segment meanwhile; retry".into(),
+            )),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Lists, reads and replaces files that other programs keep below a root, and may replace at any moment.
+//!
+//! Invariants:
+//! - A read returns bytes of the version that its tag names, or fails.
+//! - A name that cannot be used is reported, and does not end a listing.
+
+mod bucket;
+mod folder;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream::BoxStream};
+use object_store::{
+    Error, GetOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, PutMode, UpdateVersion,
+    path::Path,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Store, StoreError,
+    objects::{EXPORT_PIECE, ReadPiece, piece, put_failed},
+    open::wrong,
+};
+
+/// One version of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FileEntry {
+    /// Its path below the root.
+    pub path: String,
+    /// The store's name for this version.
+    pub tag: String,
+    /// Its length.
+    pub bytes: u64,
+    /// When the store got it, in microseconds since 1970. Buckets often round it down to a second.
+    pub modified_micros: u64,
+}
+
+/// An item of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Listed {
+    /// A file.
+    File(FileEntry),
+    /// The path of a file or folder that cannot be read, and the reason.
+    Unusable(String, String),
+}
+
+/// The reason why a version of a file cannot be read or replaced.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// The store has another version, or none.
+    #[error("the file was replaced or deleted")]
+    Changed,
+    /// The store failed.
+    #[error("{0}")]
+    Store(StoreError),
+}
+
+impl From<StoreError> for FileError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Io {
+                source:
+                    Error::NotFound { .. } | Error::Precondition { .. } | Error::AlreadyExists { .. },
+                ..
+            } => Self::Changed,
+            error => Self::Store(error),
+        }
+    }
+}
+
+impl Store {
+    /// All files at any depth below the root whose names end with `suffix`.
+    #[must_use]
+    pub fn list_files(&self, suffix: &'static str) -> BoxStream<'_, Result<Listed, StoreError>> {
+        match &self.folder {
+            Some(folder) => folder::list(folder.to_path_buf(), suffix).boxed(),
+            None => bucket::list(self, suffix).boxed(),
+        }
+    }
+
+    /// The present version of a file.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn file_entry(&self, path: &str) -> Result<Option<FileEntry>, StoreError> {
+        let location = self.location(path)?;
+        match &self.folder {
+            Some(folder) => folder::entry(folder, path).await,
+            None => Ok(self.meta(&location).await?.map(|meta| entry_of(path, &meta))),
+        }
+    }
+
+    /// Reads a range of one version of a file.
+    ///
+    /// # Errors
+    /// [`FileError`].
+    pub async fn read_file(
+        &self,
+        (path, tag): (&str, &str),
+        range: Range<u64>,
+    ) -> Result<Bytes, FileError> {
+        let location = self.location(path)?;
+        if let Some(folder) = &self.folder {
+            return folder::read(folder.join(path), tag, range).await;
+        }
+        let wanted = format!("\"{tag}\"");
+        let get = || async {
+            let (range, if_match) = (Some(range.clone().into()), Some(wanted.clone()));
+            let options = GetOptions { range, if_match, ..GetOptions::default() };
+            let found = self.counting.get_opts(&location, options).await?;
+            // A store may ignore the condition.
+            if tag_of(&found.meta) != tag {
+                return Ok(None);
+            }
+            found.bytes().await.map(Some)
+        };
+        let bytes = self.bounded("read", &location, get).await?;
+        bytes
+            .filter(|bytes| bytes.len() as u64 == range.end - range.start)
+            .ok_or(FileError::Changed)
+    }
+
+    /// Writes a file in the place of the version `old`, or where there is none.
+    ///
+    /// Buckets check that condition in the same step for files up to 16 MiB. Otherwise, it is checked just before.
+    ///
+    /// # Errors
+    /// [`FileError`]. The file may be there or not.
+    pub async fn replace_file(
+        &self,
+        (path, old): (&str, Option<&str>),
+        bytes: u64,
+        read: impl ReadPiece,
+    ) -> Result<(), FileError> {
+        let location = self.location(path)?;
+        if EXPORT_PIECE < bytes {
+            let mut upload = self.put_parts(&location, bytes, read).await?;
+            if let Err(error) = self.mode_to_replace(path, old).await {
+                // An error here only leaves parts behind.
+                let _ = upload.abort().await;
+                return Err(error);
+            }
+            upload.complete().await.map_err(|source| put_failed(&location, source))?;
+        } else {
+            let whole = piece(&location, read, 0..bytes).await?;
+            let mode = self.mode_to_replace(path, old).await?;
+            let put =
+                || self.counting.put_opts(&location, whole.clone().into(), mode.clone().into());
+            self.bounded("put", &location, put).await?;
+        }
+        Ok(())
+    }
+
+    /// The path of a new file. Characters that a path cannot have are escaped as `%XX`.
+    #[must_use]
+    pub fn file_path(folder: &str, name: &str) -> String {
+        Path::from_iter([folder, name]).into()
+    }
+
+    /// Checks that the file has the version `old`, and returns the condition that keeps it so.
+    async fn mode_to_replace(&self, path: &str, old: Option<&str>) -> Result<PutMode, FileError> {
+        let (found, mode) = if self.local {
+            (self.file_entry(path).await?.map(|entry| entry.tag), PutMode::Overwrite)
+        } else if let Some(meta) = self.meta(&self.location(path)?).await? {
+            let tag = tag_of(&meta).to_owned();
+            (Some(tag), PutMode::Update(UpdateVersion { e_tag: meta.e_tag, version: meta.version }))
+        } else {
+            (None, PutMode::Create)
+        };
+        if found.as_deref() == old { Ok(mode) } else { Err(FileError::Changed) }
+    }
+
+    async fn meta(&self, location: &Path) -> Result<Option<ObjectMeta>, StoreError> {
+        match self.bounded("read", location, || self.counting.head(location)).await {
+            Err(StoreError::Io { source: Error::NotFound { .. }, .. }) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// The place of a file in the store. No path leads out of the root.
+    fn location(&self, path: &str) -> Result<Path, StoreError> {
+        let below = Path::parse(path).ok().filter(|it| !path.is_empty() && it.as_ref() == path);
+        let below =
+            below.ok_or_else(|| wrong(format!("{path:?} is no path below {}", self.url())))?;
+        Ok(self.root.parts().chain(below.parts()).collect())
+    }
+}
+
+/// Listings and reads differ in the quotes.
+fn tag_of(meta: &ObjectMeta) -> &str {
+    meta.e_tag.as_deref().unwrap_or_default().trim_matches('"')
+}
+
+fn entry_of(path: &str, meta: &ObjectMeta) -> FileEntry {
+    FileEntry {
+        path: path.to_owned(),
+        tag: tag_of(meta).to_owned(),
+        bytes: meta.size,
+        modified_micros: u64::try_from(meta.last_modified.timestamp_micros()).unwrap_or(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::TryStreamExt as _;
+
+    use super::*;
+    use crate::StoreSettings;
+
+    async fn put(
+        store: &Store,
+        path: &str,
+        old: Option<&str>,
+        text: &'static str,
+    ) -> Option<String> {
+        let read = move |_| Ok(Bytes::from(text));
+        store.replace_file((path, old), text.len() as u64, read).await.ok()?;
+        Some(store.file_entry(path).await.expect("an answer").expect("a file").tag)
+    }
+
+    #[tokio::test]
+    async fn a_version_is_read_and_replaced_only_while_the_store_has_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let on_disk = Store::open(&StoreSettings::folder(folder.path())).expect("a store");
+        for store in [on_disk, Store::in_memory().with_root("root".into())] {
+            let path = "a b/1%.db";
+            let first = put(&store, path, None, "first").await.expect("new");
+            assert_eq!(put(&store, path, None, "other").await, None);
+            assert_eq!(store.read_file((path, &first), 1..3).await.expect("bytes"), "ir");
+            let second = put(&store, path, Some(&first), "later").await.expect("replaced");
+            assert_eq!(put(&store, path, Some(&first), "other").await, None);
+            for gone in [(path, &first[..]), ("none.db", &first)] {
+                assert!(matches!(store.read_file(gone, 1..3).await, Err(FileError::Changed)));
+            }
+            put(&store, "a.txt", None, "text").await.expect("new");
+            let listed: Vec<_> = store.list_files(".db").try_collect().await.expect("a listing");
+            let [Listed::File(only)] = &listed[..] else { panic!("{listed:?}") };
+            assert_eq!((&only.path[..], &only.tag, only.bytes), (path, &second, 5));
+            for outside in ["../x.db", "/x.db", "a//x.db", ""] {
+                assert!(store.file_entry(outside).await.is_err(), "{outside}");
+            }
+        }
+    }
+}
