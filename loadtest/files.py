@@ -100,6 +100,7 @@ def measure(count: int, folder: Path, running: contextlib.ExitStack) -> None:
     start(MINIO, "server", "--quiet", "--address", f"127.0.0.1:{minio}", str(folder / "minio"))
     wait_for(minio, "/minio/health/cluster")
     signed = ["curl", "-fsS", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{KEY}:{KEY}", "-XPUT"]
+    signed += ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
     subprocess.run([*signed, f"{endpoint}/crawls"], check=True)
     policy = json.dumps({"Version": "2012-10-17", "Statement": [POLICY]})
     subprocess.run([*signed, f"{endpoint}/crawls?policy=", "-H", "content-type: text/plain", "-d", policy], check=True)

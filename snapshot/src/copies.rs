@@ -92,7 +92,7 @@ pub(crate) struct Copies {
     asked: Mutex<HashMap<String, u32>>,
     /// The open states, oldest first.
     in_use: Mutex<Vec<Weak<OpenState>>>,
-    state_opened: Notify,
+    data_grew: Notify,
     wanted: mpsc::Sender<Wanted>,
     /// Tables that a starting node has yet to fetch. They wait until no table is [`Self::wanted`].
     cold: Cold,
@@ -124,7 +124,7 @@ impl Copies {
             for_files: AtomicU64::new(0),
             asked: Mutex::default(),
             in_use: Mutex::default(),
-            state_opened: Notify::new(),
+            data_grew: Notify::new(),
             wanted,
             cold: Cold::default(),
             keeping: Arc::new(Semaphore::new(KEPT_AT_ONCE)),
@@ -185,7 +185,7 @@ impl Copies {
             file.unused.store(0, Ordering::Relaxed);
         }
         self.in_use.lock().push(Arc::downgrade(&state));
-        self.state_opened.notify_one();
+        self.data_grew.notify_one();
         Some(state)
     }
 

@@ -78,7 +78,7 @@ impl Copies {
             }
             let news = async {
                 sleep(SETTLE).await;
-                let _ = timeout(LOOK_EVERY, self.state_opened.notified()).await;
+                let _ = timeout(LOOK_EVERY, self.data_grew.notified()).await;
             };
             tokio::select! {
                 () = hybrid.failed() => {
@@ -95,7 +95,10 @@ impl Copies {
     pub(crate) fn note_file_read(&self, fetched_bytes: u64) {
         let present = self.hybrid().map_or(0, Hybrid::disk_bytes);
         let _ = self.for_files.compare_exchange(0, present, Ordering::Relaxed, Ordering::Relaxed);
-        self.for_files.fetch_add(2 * fetched_bytes, Ordering::Relaxed);
+        let wanted = self.for_files.fetch_add(2 * fetched_bytes, Ordering::Relaxed);
+        if 0 < fetched_bytes && 2 * present < wanted {
+            self.data_grew.notify_one();
+        }
     }
 
     async fn resize(&self, hybrid: &Hybrid, bytes: u64) -> std::io::Result<()> {

@@ -16,13 +16,15 @@ use tako_codec::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, error::Elapsed, timeout, timeout_at},
 };
 
 /// Bytes to request from the stream at once: at first, and at most. Most connections of a large cluster carry only
 /// gossip, and keep the small buffer.
 const READ_BYTES_MIN: usize = 1 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
+/// A connection that is quiet for this long gets the small buffer again.
+const QUIET: Duration = Duration::from_secs(1);
 
 /// Longest frame that never waits for memory, because it shares its connection with small calls.
 const UNDELAYED_BYTES_MAX: usize = 256 << 10;
@@ -107,7 +109,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// caller that stops waiting must close the stream.
     pub(crate) async fn next(&mut self, idle_max: Duration) -> Result<Received, ReadEnd> {
         if self.buffer.is_empty() {
-            match timeout(idle_max, self.fill()).await {
+            match self.first_bytes(idle_max).await {
                 Err(_) => return Err(ReadEnd::Idle),
                 Ok(Err(error)) => return Err(ReadEnd::Failed(error)),
                 Ok(Ok(0)) => return Err(ReadEnd::Finished),
@@ -119,6 +121,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
         let deadline = Instant::now() + self.frame_max;
         timeout_at(deadline, self.rest_of_frame()).await.unwrap_or(Err(ReadEnd::Torn))
+    }
+
+    /// Fills the empty buffer.
+    async fn first_bytes(&mut self, mut idle_max: Duration) -> Result<io::Result<usize>, Elapsed> {
+        if READ_BYTES_MIN < self.read_bytes && QUIET < idle_max {
+            if let Ok(read) = timeout(QUIET, self.fill()).await {
+                return Ok(read);
+            }
+            (self.buffer, self.read_bytes) = (BytesMut::new(), READ_BYTES_MIN);
+            idle_max -= QUIET;
+        }
+        timeout(idle_max, self.fill()).await
     }
 
     /// Returns a frame that is complete in the buffer, if the budget has room without waiting.

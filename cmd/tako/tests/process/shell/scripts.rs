@@ -120,7 +120,7 @@ fn errors_name_the_line_of_the_input() {
         (&[], "\nSELECT\n1,\nwrong FROM u;", "tako: line 4: segment s: no such column"),
         (&[], transaction, "tako: line 6: no such table"),
         (&["-c", "INFILE in.sql"], transaction, "tako: in.sql, line 6: no such table"),
-        (&[], "\u{feff}SELECT 1;\n.once a.csv", "line 2: .once a.csv u is not available"),
+        (&[], "\u{feff}SELECT 1;\n.once a.csv", "line 2: .once a.csv is not available"),
         (&[], "DROP TABLE u;\nDELETE FROM u\0 WHERE 0;", "line 2 has a NUL"),
     ] {
         place.must_fail("s", arguments, input, says);
