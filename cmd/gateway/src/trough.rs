@@ -106,7 +106,13 @@ enum TroughError {
 
 impl From<SegmentError> for TroughError {
     fn from(error: SegmentError) -> Self {
-        Self::Server(error.to_string())
+        match error {
+            SegmentError::Cold => {
+                let body = axum::Json(json!({ "error": error.to_string() }));
+                Self::Answer(Box::new((StatusCode::BAD_REQUEST, body).into_response()))
+            }
+            _ => Self::Server(error.to_string()),
+        }
     }
 }
 

@@ -128,6 +128,9 @@ fn a_file_is_a_segment_until_it_is_written_and_then_a_newer_one_is_a_conflict() 
         &serde_json::json!({ "requests": requests }).to_string(),
     );
     assert!(status == 200 && !text.contains("\"error\""), "{text}");
+    let body = serde_json::json!({ "requests": requests }).to_string();
+    let (status, text) = site.ask("POST", "/db/old/v2/pipeline", &body);
+    assert!(status == 200 && text.contains("SQLITE_READONLY"), "{text}");
     assert!(fs::read(site.folder.join("2026/01/b.sqlite")).expect("the file") == large);
     fs::remove_dir_all(site.folder.join("2026")).expect("deleted");
     assert_eq!(site.rows("b", "SELECT sum(n) FROM t"), "8001");

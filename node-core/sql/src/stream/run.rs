@@ -229,12 +229,15 @@ impl<'a> Run<'a> {
                 }
                 Ok(true)
             }
-            Err(SegmentError::Script(
-                ScriptError::Sql(_)
-                | ScriptError::Constraint(_)
-                | ScriptError::Writes
-                | ScriptError::TooLarge(_),
-            )) => {
+            Err(
+                SegmentError::Script(
+                    ScriptError::Sql(_)
+                    | ScriptError::Constraint(_)
+                    | ScriptError::Writes
+                    | ScriptError::TooLarge(_),
+                )
+                | SegmentError::Cold,
+            ) => {
                 self.results.truncate(first);
                 self.alone_until = end;
                 Ok(false)
