@@ -293,6 +293,10 @@ fn changed_segments_become_files_that_are_no_news_and_a_newer_file_wins_if_it_ma
     }
     assert_eq!(site.rows("a", "SELECT sum(n) FROM t"), "18");
     wait_for("the last promotion", || promoted([Some(18), Some(5)]));
+    // It is still an ordinary segment, which needs no file.
+    site.scan();
+    fs::remove_dir_all(site.folder.join("x")).expect("deleted");
+    assert_eq!(site.scan(), "0 new, 0 replaced");
 
     let site = Site::start(1, "scan: off, newer_file_wins: true");
     site.rows("a", "CREATE TABLE t AS SELECT 5 n");
