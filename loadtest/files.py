@@ -125,8 +125,8 @@ def measure(count: int, folder: Path, running: contextlib.ExitStack) -> None:
     print(f"the large file has {(folder / 'large').stat().st_size / 1e6:.0f} MB")
     timed("its first row", nodes[0], "/sql/large", "SELECT url FROM pages NOT INDEXED LIMIT 1")
     timed("a row by an index", nodes[1], "/sql/large", "SELECT length(body) FROM pages WHERE url = 'https://example.org/777777'")
-    timed("all rows", nodes[2], "/sql/large", "SELECT sum(length(body)) FROM pages")
-    timed("all rows again", nodes[2], "/sql/large", "SELECT sum(length(body)) FROM pages")
+    for number in range(1, 5):
+        timed(f"all rows, run {number}", nodes[2], "/sql/large", "SELECT sum(length(body)) FROM pages")
     timed("its first write", proxy, "/sql/large", "DELETE FROM pages WHERE id = 1 RETURNING id")
     timed("one query on 1,000 small files", proxy, "/sql/?match=^1...$&reduce=SELECT+count(*)+FROM+results", "SELECT url FROM pages")
 

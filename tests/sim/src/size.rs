@@ -21,9 +21,11 @@ use crate::{
 };
 
 const SETTLE_MAX: Duration = Duration::from_secs(900);
+/// Time between the starts of two nodes. At once, the first calls of 600 nodes take more than 24 GB.
+const START_PAUSE: Duration = Duration::from_millis(5);
 /// Time for which an idle cluster is watched. Gossip calls every node within it.
 const WATCHED: Duration = Duration::from_secs(60);
-/// Time for which the traffic after a new configuration is counted.
+/// Time within which the traffic after a start or a new configuration has ended.
 const AFTER_CHANGE: Duration = Duration::from_secs(10);
 
 /// The costs of one node, on average.
@@ -97,9 +99,9 @@ async fn watch(scenario: &Scenario) -> Result<Costs, String> {
     let traffic = Arc::new(Mutex::new(Traffic::default()));
     let counted = traffic.clone();
     world.network().set_trace(Some(Arc::new(move |line| counted.lock().count(line))));
-    world.start_all(SETTLE_MAX).await?;
+    world.start_in_turn(START_PAUSE, SETTLE_MAX).await?;
     world.quiet(SETTLE_MAX).await?;
-    sleep(WATCHED).await;
+    sleep(AFTER_CHANGE).await;
 
     let before = *traffic.lock();
     sleep(WATCHED).await;

@@ -22,6 +22,21 @@ impl World {
         self.start_servers(within).await
     }
 
+    /// The same, with a pause between two nodes.
+    ///
+    /// # Errors
+    /// As [`Self::start_all`].
+    pub async fn start_in_turn(&self, pause: Duration, within: Duration) -> Result<(), String> {
+        self.inner.coordinators.start_all();
+        // Otherwise, the first nodes would all try again at the same moment.
+        sleep(Duration::from_secs(2)).await;
+        for n in 0..self.inner.scenario.nodes {
+            self.start(n);
+            sleep(pause).await;
+        }
+        self.start_servers(within).await
+    }
+
     /// Starts every node and proxy, and waits until all serve.
     async fn start_servers(&self, within: Duration) -> Result<(), String> {
         for n in 0..self.inner.scenario.nodes {
