@@ -62,7 +62,8 @@ impl Cutter {
         head?;
         self.take_up_to(PREFIX_BYTES + body, bytes);
         let whole = self.partial.len() == PREFIX_BYTES + body;
-        whole.then(|| Piece::Frame(self.partial.split().freeze()))
+        // The buffer goes with the frame. If it stayed, each connection would keep the room of its longest frame.
+        whole.then(|| Piece::Frame(std::mem::take(&mut self.partial).freeze()))
     }
 
     /// True if the stream is known to carry no frames.
