@@ -24,6 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+TAKO = os.environ.get("TAKO", str(Path(__file__).parent.parent / "target/release/tako"))
 FILL = """
 CREATE TABLE pages (id INTEGER PRIMARY KEY, url TEXT, status INTEGER, bytes INTEGER, digest TEXT, type TEXT);
 CREATE INDEX urls ON pages (url);
@@ -41,7 +42,7 @@ QUERY = {
 class Cluster:
     """Three nodes and a proxy."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, **settings: str) -> None:
         held = [socket.create_server(("127.0.0.1", 0)) for _ in range(8)]
         self.proxy, coordinator, *ports = [one.getsockname()[1] for one in held]
         for one in held:
@@ -51,14 +52,14 @@ class Cluster:
             "coordinators": {"c1": ["127.0.0.1", coordinator]},
             "active_deployment": "d",
             "deployments": {"d": {"hash": {"buckets_per_key": 1}, "buckets": {"b1": nodes}}},
+            **settings,
         }
         self.folder = folder
         (folder / "cluster.yaml").write_text(json.dumps(config))
 
     def __enter__(self) -> None:
-        tako = os.environ.get("TAKO", str(Path(__file__).parent.parent / "target/release/tako"))
         files = [f"{self.folder}/cluster.yaml", "--var", f"{self.folder}/var"]
-        command = [tako, "--log", "error", "cluster", *files, "--proxy", str(self.proxy)]
+        command = [TAKO, "--log", "error", "cluster", *files, "--proxy", str(self.proxy)]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         if not any("is ready" in line for line in self.process.stdout or ()):
             sys.exit("segments: the cluster did not start")

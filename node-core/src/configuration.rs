@@ -39,7 +39,7 @@ pub async fn fetch_store(store: &Store) -> Result<Option<Published>, SourceError
 #[must_use]
 pub fn new_cluster_id(seed: u64) -> ClusterId {
     let random = u128::from(seed) << 64 | u128::from(seed.rotate_left(29) ^ 0x9e37_79b9);
-    ClusterId::drawn(random, false)
+    ClusterId::drawn(random, false).of_generation(tako_types::GENERATION)
 }
 
 /// The store of a node that was given none: the configured one, otherwise the folder `store` in `var`. `data`

@@ -9,8 +9,8 @@ use crate::common::{
 };
 use futures::FutureExt;
 use tako_flatbuf::{
-    NodeState, PutOutcome, Record, RecordHead, Request, Response, SEGMENT_INDEX_FLAG, SegmentHead,
-    SegmentIndex, SegmentPart,
+    Cause, NodeState, PutOutcome, Record, RecordHead, Request, Response, SEGMENT_INDEX_FLAG,
+    SEGMENT_POINT_FLAG, SegmentHead, SegmentHistory, SegmentIndex, SegmentPart, SegmentPoint,
 };
 use tako_journal::{FsDisk, Identity};
 use tako_node_core::{
@@ -210,6 +210,45 @@ async fn the_head_of_a_segment_waits_for_a_step_that_has_its_parts_and_theirs() 
     snapshotter.close().await;
     let stored = alone.writer().await.get(head_key.as_bytes()).await.expect("readable");
     assert!(stored.is_some());
+}
+
+#[tokio::test]
+async fn a_head_waits_for_a_step_that_has_its_list_of_points_and_their_parts() {
+    let alone = Alone::of(1);
+    let engine = opened(&alone).await;
+    engine.trust_coverage();
+    let now = engine.clock().now_micros();
+    let version = record("k", now, b"").version();
+    let fields = |flags| RecordHead { version, kind: Kind::Value, expires_at_micros: 0, flags };
+    let naming = |id, level| {
+        let point =
+            SegmentPoint { id, level, cause: Cause::Commit, since_micros: 0, until_micros: now };
+        let history = SegmentHistory { points: vec![point], ..SegmentHistory::default() };
+        SegmentHead { history: Some(history.into()), ..SegmentHead::default() }
+    };
+    let run = SegmentPart { id: 3, bytes: 1, micros: now, is_index: false };
+    let part = |number| StoredKey::of_part(b"shop", number);
+    let records = [
+        (StoredKey::new(NAMESPACE_SEGMENTS, b"shop").expect("a key"), 0, naming(1, 1), 1),
+        (part(1), SEGMENT_POINT_FLAG, naming(2, 0), 2),
+        (
+            part(2),
+            SEGMENT_POINT_FLAG,
+            SegmentHead { parts: vec![run], ..SegmentHead::default() },
+            3,
+        ),
+        (part(3), 0, SegmentHead::default(), 0),
+    ];
+    put(&engine, "before", 5).await;
+    let (replica_client, _) = alone.replica(&engine);
+    let snapshotter = Snapshotter::new(replica_client, engine.clone(), CancellationToken::new());
+    for (key, flags, value, waiting) in records {
+        let record = Record::encode(&key, fields(flags), None, &value.encode());
+        engine.put(P, record, Intent::Write).await.expect("written");
+        snapshotter.step_here(P).await.expect("a step");
+        assert_eq!(engine.partition_status(P).uncovered, waiting);
+    }
+    snapshotter.close().await;
 }
 
 #[tokio::test]

@@ -231,6 +231,48 @@ test('segments are counted, ranked and queried, and their text stays text', asyn
   }
 });
 
+test('the tables, rows and history of a segment can be browsed, also after its deletion', async () => {
+  const [id, table] = ['shop/<i>', '<b>"t'];
+  const send = async (method, path, body) => {
+    const answer = await fetch(`${cluster.http.p1}${path}`, { method, body });
+    assert.ok(answer.ok, await answer.text());
+  };
+  const escaped = encodeURIComponent(id);
+  const rows = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60)';
+  await send('POST', `/sql/${escaped}`, `CREATE TABLE "<b>""t" AS ${rows} SELECT i, '<u>' AS x FROM n; CREATE TABLE z (y)`);
+  await send('POST', `/segments/${escaped}?mark=full`);
+  await send('POST', `/sql/${escaped}`, 'DELETE FROM "<b>""t" WHERE 2 < i');
+  for (const [viewport, name] of [[WIDE, 'browse'], [PHONE, 'browse-phone']]) {
+    const view = await open(`${cluster.http.p1}/`, viewport, 'light');
+    const { page } = view;
+    const says = (hasText) => page.locator('#browse-state', { hasText }).waitFor();
+    const press = (place, hasText) => page.locator(`${place} button`, { hasText }).click();
+    if (viewport === WIDE) {
+      await press('#largest', id);
+      await says('Rows 1 to 2.');
+      assert.deepEqual(await page.locator('#browse-tables button').allTextContents(), [table, 'z']);
+      assert.deepEqual(await page.locator('#browse-rows td').allTextContents(), ['1', '<u>', '2', '<u>']);
+      await press('#browse-tables', 'z');
+      await says('No rows.');
+      await press('#browse-tables', table);
+      await says('Rows 1 to 2.');
+      await send('DELETE', `/segments/${escaped}`);
+    } else {
+      await page.fill('#browse-id', id);
+      await press('#browse-form', 'Open');
+      await says('no segment');
+    }
+    await page.locator('#browse-history tr', { hasText: 'mark full' }).locator('button').click();
+    await says(/^At .*Rows 1 to 50/);
+    await press('#browse-turns', 'Next rows');
+    await says('Rows 51 to 60.');
+    assert.equal(await page.locator('#browse :is(b, i, u)').count(), 0);
+    assert.deepEqual(await beyond(page), []);
+    await shot(view, name);
+    await closed(view);
+  }
+});
+
 test('nothing scrolls sideways but what is made to, and every text has contrast', async () => {
   for (const [name, { page }] of Object.entries(views)) {
     const [wide, inner] = await page.evaluate(() => [

@@ -88,6 +88,14 @@ pub enum CoordinatorError {
         /// The number in force.
         in_force: u64,
     },
+    /// The file turns on features that some nodes may lack.
+    #[error(
+        "all nodes must support the new features first, but {nodes}; upgrade, start or detach these nodes"
+    )]
+    Unsupported {
+        /// The nodes, each with its reason.
+        nodes: String,
+    },
     /// The configuration does not know this coordinator.
     #[error("the configuration has no coordinator `{id}`; it has: {known}")]
     UnknownId {
@@ -127,6 +135,7 @@ impl CoordinatorError {
                 | Self::Superseded { .. }
                 | Self::Changed { .. }
                 | Self::NotMaster { .. }
+                | Self::Unsupported { .. }
         )
     }
 
@@ -140,7 +149,9 @@ impl CoordinatorError {
             | Self::NotMaster { .. }
             | Self::Foreign(_)
             | Self::UnknownId { .. } => ErrorKind::Invalid,
-            Self::EpochConflict { .. } | Self::Superseded { .. } => ErrorKind::Conflict,
+            Self::EpochConflict { .. } | Self::Superseded { .. } | Self::Unsupported { .. } => {
+                ErrorKind::Conflict
+            }
             Self::Changed { .. } => ErrorKind::StaleEpoch,
             Self::Published(error) => error.kind(),
             // Only the operator can correct a forbidden address, but a used one may become free.

@@ -19,6 +19,7 @@
 //! configurations). Called by: `cmd/tako`, `tests/sim`. Commands use [`Nodes`] to ask the nodes
 //! before they change the configuration.
 
+mod activation;
 mod automatic;
 mod backups;
 mod cluster;

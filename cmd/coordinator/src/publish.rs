@@ -12,7 +12,9 @@ use tako_types::config::{Config, Migration, Published};
 use tokio::time::sleep;
 
 use crate::{
-    CoordinatorError, CoordinatorOptions, Created, cluster,
+    CoordinatorError, CoordinatorOptions, Created,
+    activation::check_support,
+    cluster,
     decide::{Decision, Numbering, decide},
     document::{Document, into_document},
     file_authority::FileAuthority,
@@ -64,6 +66,10 @@ pub(crate) async fn publish(
     for _ in 0..PUBLISH_TRIES {
         let published = in_force.as_ref().map(|document| &document.published);
         let decision = decide(published, config, &options.config_path, numbering)?;
+        // A file that changes nothing now counts too, because the end of a migration publishes its settings.
+        if let Some(document) = &in_force {
+            check_support(options, &files.named(document).published, config).await?;
+        }
         let (number, config, migration) = match (decision, &in_force) {
             (Decision::Publish(number, config, migration), _) => (number, *config, migration),
             (Decision::Keep, Some(document)) => return Ok((Arc::clone(document), false)),

@@ -35,6 +35,7 @@ use tokio::{
 
 use crate::{
     CoordinatorError, CoordinatorOptions, Created,
+    activation::check_support,
     automatic::rebase::rebase,
     cluster,
     config_update::{ConfigUpdate, MARK, Refusal, WAITING_MAX},
@@ -66,8 +67,18 @@ enum Again {
     /// If another number than this is in force. The file was refused, and may be a permitted change
     /// then.
     After(u64),
-    /// At the next look, because the store or the disk did not respond.
+    /// At the next look, because the store, the disk or the nodes were not ready.
     Soon,
+}
+
+impl Again {
+    /// The condition for a file that was refused while this number was in force.
+    fn after_refusal(error: &CoordinatorError, number: u64) -> Self {
+        match error {
+            CoordinatorError::Unsupported { .. } => Self::Soon,
+            _ => Self::After(number),
+        }
+    }
 }
 
 /// The source of a text.
@@ -126,7 +137,7 @@ impl Publisher {
     ) -> Result<Self, CoordinatorError> {
         let in_force = found.newest.clone();
         let (mut file_authority, only) = mandate_at_start(&options, &files, found, text).await?;
-        let (mut file, mut refused) = (config.clone(), None);
+        let (mut file, mut refused, mut again) = (config.clone(), None, Again::No);
         let published = match &in_force {
             Some(document) if file_authority.is_over() => {
                 let document = Arc::clone(document);
@@ -140,6 +151,7 @@ impl Publisher {
         let (document, is_new) = match (published, in_force) {
             (Err(error), Some(in_force)) if error.is_refusal() => {
                 refused = Some(error.to_string());
+                again = Again::after_refusal(&error, in_force.published.epoch.number);
                 (in_force, false)
             }
             (published, _) => published?,
@@ -161,8 +173,6 @@ impl Publisher {
             None => warn(config),
             Some(trouble) => tracing::error!(trouble, "the configuration in force stays"),
         }
-        let number = document.published.epoch.number;
-        let again = if refused.is_some() { Again::After(number) } else { Again::No };
         let (sender, receiver) = watch::channel(files.named(&document));
         let (order, orders) = mpsc::channel(WAITING_MAX);
         let shared = Shared {
@@ -320,7 +330,7 @@ impl Publisher {
             Ok(published) => published,
             Err(error) => {
                 if error.is_refusal() {
-                    self.again = Again::After(number);
+                    self.again = Again::after_refusal(&error, number);
                 } else if error.kind().retry() {
                     // The store or the disk may respond again, so the next looks retry. The attempt
                     // may have succeeded, and its migration then continues as the file says.
@@ -378,6 +388,7 @@ impl Publisher {
         self.check_is_ours(&in_force.published, &config).map_err(before)?;
         let path = &self.options.config_path;
         decide(Some(&in_force.published), &config, path, self.numbering()).map_err(before)?;
+        check_support(&self.options, &in_force.published, &config).await.map_err(before)?;
         let text = format!("{MARK}{text}");
         let former = self.files.replace_config(text.clone()).await.map_err(before)?;
         let (file_authority, again) = (self.file_authority.clone(), self.again);

@@ -114,6 +114,31 @@ async fn while_the_store_is_away_an_order_is_refused_and_not_taken_later() {
     assert_eq!((machine.read(FILE), world.newest().await.epoch.number), (Some(text), 1));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_feature_takes_effect_once_all_nodes_have_it() {
+    let world = World::new().await;
+    let machine = world.machine("c1", &file("d", None, "segment_history: off\n"));
+    let c1 = machine.start().await;
+    let active = file("d", None, "segment_history: 2h\n");
+    let (status, body) = c1.order(&active).await;
+    assert!(status == 409 && body.to_string().contains("earlier release"), "{body}");
+    // A file waits, also through a restart.
+    machine.write(&active);
+    c1.until_error(Some("earlier release")).await;
+    c1.kill().await;
+    let c1 = machine.start().await;
+    sleep(A_WHILE).await;
+    let before = world.newest().await;
+    assert_eq!(before.epoch.number, 1);
+    world.are_upgraded.store(true, Ordering::SeqCst);
+    let after = c1.until_epoch(2).await;
+    assert_eq!(after.config.cluster.segment_history, Some(Duration::from_secs(7_200)));
+    assert_eq!(
+        after.epoch.sha256, before.epoch.sha256,
+        "earlier releases read the same configuration"
+    );
+}
+
 /// A coordinator that leaves `d` for `t`. It waits there until the nodes are no longer stuck.
 async fn leaving(world: &World, machine: &Machine) -> (Running, Epoch) {
     let c1 = machine.start().await;

@@ -33,7 +33,7 @@ use tako_node_core::replication::{OpenWrite, QuorumClient, Read, RequestError, W
 use tako_segments::Segments;
 use tako_types::ErrorKind;
 
-pub use access::{Access, Scope, TokensError, digest_of};
+pub use access::{Access, Claims, Scope, TokensError, digest_of};
 pub use events::{EVENTS_MAX, Event, EventLog, EventPage, LogLevel};
 pub use failed_writes::FailedWrites;
 pub use guard::{CLUSTER_HEADER, Hosts, guarded};

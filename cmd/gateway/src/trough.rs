@@ -296,7 +296,7 @@ async fn on_segment(
             );
             Err(status(StatusCode::BAD_REQUEST, text))
         }
-        Ok(false) => match gateway.segments().delete(client, &id).await {
+        Ok(false) => match gateway.segments().purge(client, &id).await {
             Ok(_) => Ok(StatusCode::NO_CONTENT.into_response()),
             Err(SegmentError::NotFound) => Err(not_found()),
             Err(error) => Err(error.into()),

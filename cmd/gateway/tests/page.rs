@@ -3,7 +3,7 @@
 use crate::common::{Place, configuration};
 use tako_gateway::GatewayOptions;
 
-const PARTS: [(&str, &str); 11] = [
+const PARTS: [(&str, &str); 13] = [
     ("/", "text/html; charset=utf-8"),
     ("/page/status.css", "text/css; charset=utf-8"),
     ("/page/status.js", "text/javascript; charset=utf-8"),
@@ -11,13 +11,15 @@ const PARTS: [(&str, &str); 11] = [
     ("/page/process.js", "text/javascript; charset=utf-8"),
     ("/page/events.js", "text/javascript; charset=utf-8"),
     ("/page/segments.js", "text/javascript; charset=utf-8"),
+    ("/page/browse.js", "text/javascript; charset=utf-8"),
+    ("/page/data.js", "text/javascript; charset=utf-8"),
     ("/page/dom.js", "text/javascript; charset=utf-8"),
     ("/page/metrics.js", "text/javascript; charset=utf-8"),
     ("/page/chart.js", "text/javascript; charset=utf-8"),
     ("/page/ring.js", "text/javascript; charset=utf-8"),
 ];
 /// Largest size of all files together.
-const BYTES_MAX: usize = 68 << 10;
+const BYTES_MAX: usize = 80 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_and_its_parts_come_with_their_type_and_a_policy_that_lets_nothing_else_in() {

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tako_flatbuf::ScrubOrder;
 use tako_gateway::GatewayOptions;
 use tako_node_core::replication::Write;
-use tako_types::{Kind, PartitionId, StoredKey};
+use tako_types::{Kind, StoredKey};
 use tokio::time::sleep;
 
 use crate::common::{Answer, PATIENCE, Place, configuration, eventually};
@@ -224,22 +223,6 @@ async fn a_scrub_deletes_old_parts_that_nothing_names_and_no_others() {
     for write in &lost {
         node.serving.put(write, PATIENCE).await.expect("written");
     }
-    let scrub = async || {
-        let partitions = (0..4).map(PartitionId).collect();
-        let order = ScrubOrder { start: true, partitions, ..ScrubOrder::default() };
-        let begun = node.serving.clock().now_micros();
-        eventually("all partitions have a step", async || {
-            (0..4).all(|p| node.replica.engine().partition_status(PartitionId(p)).uncovered == 0)
-        })
-        .await;
-        node.healer.on_order(&order).expect("a scrub");
-        eventually("all partitions are read", async || {
-            let report = node.healer.report();
-            let ended = report.partitions.iter().filter(|it| begun < it.ended_micros).count();
-            ended == 4 && report.waiting.is_empty()
-        })
-        .await;
-    };
     let left = async || {
         let mut left = 0;
         for write in &lost {
@@ -248,14 +231,11 @@ async fn a_scrub_deletes_old_parts_that_nothing_names_and_no_others() {
         }
         left
     };
-    scrub().await;
+    place.scrub().await;
     assert_eq!(left().await, 2, "they may still get a head");
-    // Two hours pass, in steps that are too small to count as jumps of the clock.
-    for step in 1..=144 {
-        place.clock.skew(Duration::from_secs(step * 50));
-        let _ = node.serving.replica_client().passed_micros(node.serving.clock().now_micros());
-    }
-    scrub().await;
+    // The history of the segment must have passed them too.
+    place.pass(26 * 3_600);
+    place.scrub().await;
     assert_eq!(left().await, 0);
     assert_eq!(ok(&place, "s", "PRAGMA integrity_check").await["rows"], json!([["ok"]]));
     assert_eq!(ok(&place, "s", "SELECT count(*) FROM t").await["rows"], json!([[20]]));

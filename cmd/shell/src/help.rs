@@ -3,7 +3,7 @@
 use crate::words::words;
 
 /// Each command's name, then its forms and their effects.
-pub const COMMANDS: [(&str, &str); 15] = [
+pub const COMMANDS: [(&str, &str); 20] = [
     (
         "CONNECT",
         "CONNECT segment…            use these segments; quote an id that has spaces\n\
@@ -47,7 +47,22 @@ pub const COMMANDS: [(&str, &str); 15] = [
         "PROMOTE                     copy the connected segments to the object store, as SQLite files",
     ),
     ("RELEASE", "RELEASE [segment…]          end the write lock of Trough's ports"),
-    ("SHRED", "SHRED SEGMENT segment…      delete segments for good"),
+    ("SHRED", "SHRED SEGMENT segment…      delete segments for good, with their history"),
+    (
+        "HISTORY",
+        "HISTORY [count]             list the newest points and the marks of the connected segment",
+    ),
+    (
+        "AT",
+        "AT time                     read the past: -10m, 2026-11-21T17:00:00Z, or a mark\n\
+         AT NOW                      read the present again",
+    ),
+    ("MARK", "MARK name                   give the present content of the segment a name"),
+    ("BRANCH", "BRANCH segment [AT time]    copy the connected segment to a new one"),
+    (
+        "RESTORE",
+        "RESTORE AT time             give the connected segment the content that it had then",
+    ),
     ("BEGIN", "BEGIN … COMMIT|ROLLBACK     gather statements, and send them as one transaction"),
     ("HELP", "HELP [command]"),
     (

@@ -156,6 +156,14 @@ pub(crate) fn verb_of(sql: &str) -> String {
     first
 }
 
+/// True if a statement has a space outside quotes that SQLite would take for a letter, such as a no-break space.
+#[must_use]
+pub fn has_odd_space(sql: &str) -> bool {
+    tokens(sql).any(|token| {
+        !token.starts_with(['\'', '"', '`', '[']) && token.contains(char::is_whitespace)
+    })
+}
+
 /// The words, quoted texts and single signs of a statement, without spaces and comments.
 pub(crate) fn tokens(mut sql: &str) -> impl Iterator<Item = &str> {
     let is_word = |c: char| c.is_ascii_alphanumeric() || "_$".contains(c) || !c.is_ascii();

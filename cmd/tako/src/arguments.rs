@@ -21,6 +21,7 @@ use crate::{
         migrate::MigrateArgs,
         node::NodeArgs,
         proxy::ProxyArgs,
+        schema::SchemaArgs,
         sql::SqlArgs,
         tls::TlsCommandArgs,
         token::TokenArgs,
@@ -66,6 +67,8 @@ pub(crate) enum Command {
     Coordinator(CoordinatorArgs),
     /// Open a shell for SQL on one segment or many
     Sql(SqlArgs),
+    /// Bring many segments to the newest of a folder's numbered scripts
+    Schema(SchemaArgs),
     /// Check a configuration and show what it means
     Check(CheckArgs),
     /// Move a running cluster to other nodes, buckets or quorums

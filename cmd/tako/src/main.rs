@@ -111,6 +111,7 @@ fn run(arguments: Arguments, events: Arc<EventLog>) -> Result<ExitCode, Failure>
             Command::Proxy(args) => command::proxy::run(args, events).await,
             Command::Coordinator(args) => command::coordinator::run(args, events).await,
             Command::Sql(_) => unreachable!("the shell runs without this runtime"),
+            Command::Schema(args) => command::schema::run(args).await,
             Command::Check(args) => command::check::run(&args),
             Command::Migrate(args) => command::migrate::run(args).await,
             Command::Ctl(args) => command::ctl::run(args).await,

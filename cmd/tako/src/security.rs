@@ -49,6 +49,9 @@ pub(crate) struct AccessArgs {
     /// File of tokens: clients must send one of them, and may only do what it allows (see tako token)
     #[arg(long, value_name = "FILE", env = "TAKO_TOKENS")]
     pub(crate) tokens: Option<PathBuf>,
+    /// File of the applications that may sign tokens for single databases (see tako token)
+    #[arg(long, value_name = "FILE", env = "TAKO_ISSUERS", requires = "tokens")]
+    pub(crate) issuers: Option<PathBuf>,
     /// Serve memcached clients without TLS in spite of --tls, because few of them support it
     #[arg(long, requires = "tokens")]
     pub(crate) memcached_plain: bool,
@@ -120,7 +123,11 @@ impl Security {
         tls: &TlsArgs,
         access: &AccessArgs,
     ) -> Result<Self, Failure> {
-        let tokens = access.tokens.as_deref().map(Access::open).transpose();
+        let tokens = access
+            .tokens
+            .as_deref()
+            .map(|it| Access::open_with(it, access.issuers.as_deref()))
+            .transpose();
         let tokens = tokens.map_err(|error: TokensError| Failure::invalid(error.to_string()))?;
         Ok(Self {
             insecure,
@@ -198,6 +205,8 @@ impl Security {
         let tls_files = certificates.iter().flat_map(|it| it.files()).collect();
         let token_files = access.iter().map(|it| it.file().to_owned()).collect();
         let (mut tls_files, mut token_files) = (Watched::new(tls_files), Watched::new(token_files));
+        let issuer_files = access.iter().filter_map(|it| it.issuers_file()).map(PathBuf::from);
+        let mut issuer_files = Watched::new(issuer_files.collect());
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(LOOK_EVERY);
             loop {
@@ -223,6 +232,16 @@ impl Security {
                         Err(error) => tracing::error!(
                             "cannot read the new tokens, so only the {} that are unchanged stay in force: {error}",
                             access.count()
+                        ),
+                    }
+                }
+                if let Some(access) = &access
+                    && issuer_files.changed().await
+                {
+                    match access.reload_issuers() {
+                        Ok(()) => tracing::info!("new issuers are in force"),
+                        Err(error) => tracing::error!(
+                            "cannot read the new issuers, so only those that are unchanged stay in force: {error}"
                         ),
                     }
                 }

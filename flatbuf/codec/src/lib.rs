@@ -31,8 +31,8 @@ pub use message::{
 };
 pub use record::{Marks, Prefix, Record, RecordHead, merge, merge_encoded, stamp};
 pub use segment::{
-    DroppedPart, PromotedFile, SEGMENT_INDEX_FLAG, SegmentFile, SegmentHead, SegmentIndex,
-    SegmentPart,
+    Cause, DroppedPart, PromotedFile, SEGMENT_INDEX_FLAG, SEGMENT_POINT_FLAG, SegmentFile,
+    SegmentHead, SegmentHistory, SegmentIndex, SegmentPart, SegmentPoint,
 };
 pub use siblings::{Seen, Sibling, Siblings, StoreOrder};
 

@@ -3,12 +3,16 @@
 //! The pages stay compressed here; `tako-segments` packs and unpacks them.
 
 mod file;
+mod history;
 
 use bytes::Bytes;
 use flatbuffers::{FlatBufferBuilder, Follow, Push, Vector, VerifierOptions, WIPOffset};
 use tako_types::limits::{RECORD_BYTES_MAX, SEGMENT_WRITERS_MAX};
 
-pub use self::file::{PromotedFile, SegmentFile};
+pub use self::{
+    file::{PromotedFile, SegmentFile},
+    history::{Cause, SEGMENT_POINT_FLAG, SegmentHistory, SegmentPoint},
+};
 use crate::{
     error::WireError,
     generated::segment::{
@@ -44,6 +48,8 @@ pub struct SegmentHead {
     pub is_provisioned: bool,
     /// The SQLite file of this segment's name in an object store, if one is known.
     pub file: Option<Box<SegmentFile>>,
+    /// Its past, if that is kept.
+    pub history: Option<Box<SegmentHistory>>,
 }
 
 /// A record that holds pages of a segment, or an index of such records. It never changes.
@@ -92,6 +98,24 @@ impl SegmentHead {
         self.file.as_deref().filter(|file| file.holds_pages)
     }
 
+    /// The earlier heads and lists of them, the oldest first.
+    #[must_use]
+    pub fn points(&self) -> &[SegmentPoint] {
+        self.history.as_ref().map_or(&[], |history| &history.points)
+    }
+
+    /// True if the segment was deleted, and the head only keeps its past.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        self.history.as_ref().is_some_and(|history| history.cause == Cause::Delete)
+    }
+
+    /// True if earlier releases must refuse this head. They would find a database without pages, or delete the
+    /// parts of its past.
+    fn is_closed_to_earlier_releases(&self) -> bool {
+        self.backing_file().is_some() || !self.points().is_empty()
+    }
+
     /// Length of the database.
     #[must_use]
     pub fn bytes(&self) -> u64 {
@@ -111,9 +135,9 @@ impl SegmentHead {
         let column = |of: fn(&(u64, u64)) -> u64| self.writers.iter().map(of).collect::<Vec<_>>();
         let numbers: Vec<u32> = self.pages.iter().map(|(number, _)| *number).collect();
         let mut builder = FlatBufferBuilder::with_capacity(256 + 8 * ends.len() + length);
-        // Earlier releases would find a database without pages. They refuse a head with one commit too many.
+        // Earlier releases refuse a head with one commit too many.
         let mut commits = column(|writer| writer.1);
-        commits.extend(self.backing_file().map(|_| 0));
+        commits.extend(self.is_closed_to_earlier_releases().then_some(0));
         let args = SegmentTableArgs {
             life: self.life,
             page_bytes: self.page_bytes,
@@ -132,6 +156,7 @@ impl SegmentHead {
             part_is_index: some_column(&mut builder, &self.parts, |part| part.is_index),
             dropped_is_index: some_column(&mut builder, &self.dropped, |part| part.is_index),
             file: self.file.as_ref().map(|file| file.write(&mut builder)),
+            history: self.history.as_ref().map(|history| history.write(&mut builder)),
         };
         let root = SegmentTable::create(&mut builder, &args);
         builder.finish(root, None);
@@ -149,10 +174,7 @@ impl SegmentHead {
         let (writers, commits) = (table.writers(), table.commits());
         let (numbers, ends) = (table.page_numbers(), table.page_ends());
         let file = table.file().map(SegmentFile::read).transpose()?.map(Box::new);
-        let extra = usize::from(file.as_ref().is_some_and(|file| file.holds_pages));
-        if writers.len() + extra != commits.len() || SEGMENT_WRITERS_MAX < writers.len() {
-            return Err(WireError::Field { field: "writers" });
-        }
+        let history = table.history().map(SegmentHistory::read).transpose()?.map(Box::new);
         if numbers.len() != ends.len() {
             return Err(WireError::Field { field: "page_ends" });
         }
@@ -181,7 +203,7 @@ impl SegmentHead {
         let are_indexes = all(table.dropped_is_index()).chain(std::iter::repeat(false));
         let dropped = all(dropped).zip(all(since)).zip(are_indexes);
         let dropped = dropped.map(|((id, micros), is_index)| DroppedPart { id, micros, is_index });
-        Ok(Self {
+        let head = Self {
             life: table.life(),
             page_bytes: table.page_bytes(),
             page_count: table.page_count(),
@@ -191,7 +213,13 @@ impl SegmentHead {
             dropped: dropped.collect(),
             is_provisioned: table.is_provisioned(),
             file,
-        })
+            history,
+        };
+        let extra = usize::from(head.is_closed_to_earlier_releases());
+        if writers.len() + extra != commits.len() || SEGMENT_WRITERS_MAX < writers.len() {
+            return Err(WireError::Field { field: "writers" });
+        }
+        Ok(head)
     }
 }
 
@@ -287,6 +315,36 @@ mod tests {
             dropped: vec![DroppedPart { id: 4, micros: 99, is_index: true }],
             is_provisioned: true,
             file: None,
+            history: None,
+        }
+    }
+
+    fn head_with_points(count: u64) -> SegmentHead {
+        let point = |id| SegmentPoint {
+            id,
+            level: 1,
+            cause: Cause::Upload,
+            since_micros: 20 + id,
+            until_micros: 30 + id,
+        };
+        let history = SegmentHistory {
+            since_micros: 40,
+            cause: Cause::Restore,
+            horizon_micros: 10,
+            points: (0..count).map(point).collect(),
+            marks: vec![("before".into(), 25)],
+        };
+        SegmentHead { history: Some(history.into()), ..head() }
+    }
+
+    #[test]
+    fn earlier_releases_refuse_a_head_with_points() {
+        golden::check("segment_history.hex", &head_with_points(2).encode());
+        for count in [0, 2] {
+            let bytes = head_with_points(count).encode();
+            assert_eq!(SegmentHead::decode(&bytes).expect("a head"), head_with_points(count));
+            let table = flatbuffers::root::<SegmentTable<'_>>(&bytes).expect("a table");
+            assert_eq!(table.writers().len() != table.commits().len(), 0 < count);
         }
     }
 
@@ -341,7 +399,8 @@ mod tests {
 
     #[test]
     fn no_cut_or_flipped_byte_makes_a_decoder_panic() {
-        for bytes in [head().encode(), head_of_a_file(true).encode(), index().encode()] {
+        let heads = [head(), head_of_a_file(true), head_with_points(2)];
+        for bytes in heads.iter().map(SegmentHead::encode).chain([index().encode()]) {
             for at in 0..bytes.len() {
                 let mut flipped = bytes.to_vec();
                 flipped[at] ^= 0x55;

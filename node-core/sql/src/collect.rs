@@ -9,6 +9,9 @@
 //!   that after it has read the head;
 //! - the replicas take such a head only until its young parts get old ([`head_change`]). That holds for a writer
 //!   that was suspended after its check, and for a new segment, which has no head to write again.
+//!
+//! A history can have millions of points, so they are not read. A part that any of them names is named by the oldest
+//! one too, or was still young when that was saved.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -17,10 +20,10 @@ use tako_node_core::replication::{Change, QuorumClient};
 use tako_types::{Version, limits::CLOCK_DRIFT_MAX};
 
 use crate::{
-    SegmentError, SegmentId, Segments, load,
-    parts::{self, write},
+    SegmentError, SegmentId, Segments, history, load_stored,
+    parts::{self, write_head},
+    replace::HeadChange,
     runs::{self, Sizes},
-    unchanged,
 };
 
 /// Largest offset between the clocks that gave a part and its head their versions.
@@ -32,6 +35,14 @@ const CLOCKS_APART_MICROS: u64 = 2 * CLOCK_DRIFT_MAX.as_secs() * 1_000_000;
 pub(crate) struct Named {
     segment: Option<(SegmentId, Version)>,
     parts: HashSet<u64>,
+    /// The history may name any part that was made from this time on.
+    young_micros: Option<u64>,
+}
+
+impl Named {
+    fn has(&self, part: u64, made_micros: u64) -> bool {
+        self.parts.contains(&part) || self.young_micros.is_some_and(|young| young <= made_micros)
+    }
 }
 
 /// True if a head may still get this part, which was made some time ago.
@@ -49,13 +60,13 @@ pub(crate) fn head_change(
 ) -> Change {
     let young = head.parts.iter().filter(|part| is_usable(part, now_micros, sizes));
     let until = young.map(|part| part.micros.saturating_add(sizes.orphan_micros / 4 * 3)).min();
-    parts::change(&id.key(), unchanged(version), Some(head.encode()), 0).until(until)
+    parts::change_of_head(id, version, head).until(until)
 }
 
 impl Segments {
     /// Judges a part that a scrub has read, and deletes it if nothing names it.
     pub(crate) async fn judge_part(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         part: u64,
@@ -66,16 +77,19 @@ impl Segments {
         if now < made_micros.saturating_add(self.sizes.orphan_micros) {
             return Ok(());
         }
-        let (version, mut head) = load(client, id).await?;
+        let (mut version, mut head) = load_stored(client, id).await?;
+        if history::is_due(client, &head, &self.sizes) {
+            self.change_here(client, id, HeadChange::Expire, None).await?;
+            (version, head) = load_stored(client, id).await?;
+        }
         if let Some(version) = version {
-            if self.names(client, id, (version, &head), part).await? {
+            if self.names(client, id, (version, &head), (part, made_micros)).await? {
                 if !self.writers.lock().contains_key(id) {
                     let due = runs::due(&head, now, &self.sizes);
                     let gone = runs::delete(client, id, due).await;
                     head.dropped.retain(|part| !gone.contains(&part.id));
                     if !gone.is_empty() {
-                        let same = unchanged(Some(version));
-                        write(client, &id.key(), same, Some(head.encode())).await?;
+                        write_head(client, id, Some(version), &head).await?;
                     }
                 }
                 return Ok(());
@@ -83,8 +97,7 @@ impl Segments {
             // A head that was written since the part was made is such a barrier too.
             let is_newer = made_micros.saturating_add(CLOCKS_APART_MICROS) < version.micros;
             if !is_newer {
-                let (key, same) = (id.key(), unchanged(Some(version)));
-                let written = write(client, &key, same, Some(head.encode())).await?;
+                let written = write_head(client, id, Some(version), &head).await?;
                 let ChangeOutcome::Done { .. } = written else {
                     // The next scrub judges it again.
                     return Ok(());
@@ -96,23 +109,30 @@ impl Segments {
         parts::delete(client, id, part, false).await
     }
 
-    /// True if a head, or an index that it names, names this part.
+    /// True if a head, or an index that it names, names this part, or if its history may.
     async fn names(
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
         (version, head): (Version, &SegmentHead),
-        part: u64,
+        (part, made_micros): (u64, u64),
     ) -> Result<bool, SegmentError> {
         let key = Some((id.clone(), version));
         {
             let named = self.named.lock();
             if named.segment == key {
-                return Ok(named.parts.contains(&part));
+                return Ok(named.has(part, made_micros));
             }
         }
-        let in_force = head.parts.iter().map(|part| (part.id, part.is_index));
-        let all = in_force.chain(head.dropped.iter().map(|part| (part.id, part.is_index)));
+        let oldest = match &head.history {
+            Some(history) => history::oldest_point(client, id, history).await?,
+            None => None,
+        };
+        let mut all = Vec::new();
+        for head in oldest.iter().map(|(_, head)| head).chain([head]) {
+            all.extend(head.parts.iter().map(|part| (part.id, part.is_index)));
+            all.extend(head.dropped.iter().map(|part| (part.id, part.is_index)));
+        }
         let mut parts = HashSet::new();
         for (part, is_index) in all {
             parts.insert(part);
@@ -120,8 +140,11 @@ impl Segments {
                 parts.extend(index.parts.iter().map(|(part, _)| *part));
             }
         }
-        let is_named = parts.contains(&part);
-        *self.named.lock() = Named { segment: key, parts };
+        let young_micros =
+            oldest.map(|(point, _)| point.until_micros.saturating_sub(self.sizes.orphan_micros));
+        let named = Named { segment: key, parts, young_micros };
+        let is_named = named.has(part, made_micros);
+        *self.named.lock() = named;
         Ok(is_named)
     }
 }

@@ -37,8 +37,8 @@ pub(crate) use self::{
     turn::Turn,
 };
 use crate::{
-    Answer, Rows, SegmentError, SegmentId, Segments, TRIES, files::on_one_file, load, runs::Load,
-    upkeep::Upkeep,
+    Answer, Rows, SegmentError, SegmentId, Segments, TRIES, files::on_one_file, load_stored,
+    runs::Load, upkeep::Upkeep,
 };
 
 /// Most scripts that wait for a segment. More are refused.
@@ -59,7 +59,7 @@ pub(crate) struct LastCommit {
 
 /// The version that the next commit begins with.
 pub(crate) struct Base {
-    /// `None` if there is no segment yet.
+    /// `None` if there is no head yet. That of a deleted segment has a version.
     pub(crate) version: Option<Version>,
     pub(crate) head: SegmentHead,
     pub(crate) last: Option<LastCommit>,
@@ -68,7 +68,7 @@ pub(crate) struct Base {
 impl Base {
     /// The version that a majority holds.
     pub(crate) async fn load(client: &QuorumClient, id: &SegmentId) -> Result<Self, SegmentError> {
-        let (version, head) = load(client, id).await?;
+        let (version, head) = load_stored(client, id).await?;
         Ok(Self { version, head, last: None })
     }
 }

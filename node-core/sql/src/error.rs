@@ -42,6 +42,23 @@ pub enum SegmentError {
     /// A file and its segment both have data that the other lacks.
     #[error("{0}")]
     Conflict(String),
+    /// There is no such segment, and the script must not make one.
+    #[error("there is no segment of this id, and this request may not create one")]
+    NotCreated,
+    /// The segment did not exist at the time that was asked for.
+    #[error("there was no segment of this id at that time; ?history lists the times")]
+    NotThen,
+    /// The segment has no mark of this name.
+    #[error(
+        "the segment has no mark `{0}`; ?history lists its marks, and a time is written as -10m or 2026-11-21T17:00:00Z"
+    )]
+    NoMark(String),
+    /// The history does not reach back to the time that was asked for.
+    #[error("the history does not reach back so far; the earliest time is {}", crate::format_time(*earliest_micros))]
+    TooEarly {
+        /// The earliest time that can be read, in microseconds since 1970.
+        earliest_micros: u64,
+    },
     /// The change may have happened.
     #[error("outcome unknown: {0}")]
     Unknown(String),

@@ -25,6 +25,7 @@ mod take;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use regex::Regex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -95,8 +96,10 @@ impl Root {
 
 impl Segments {
     /// Scans and promotes files as the configuration says, on a node. Runs until it is dropped.
-    pub async fn tend_files(self: &Arc<Self>, client: &Arc<QuorumClient>) {
-        tokio::join!(self.scan_when_due(client), self.promote_when_due(client));
+    pub fn tend_files<'a>(self: &'a Arc<Self>, client: &'a Arc<QuorumClient>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            tokio::join!(self.scan_when_due(client), self.promote_when_due(client));
+        })
     }
 
     /// Sends an operator's order to the node that scans.
@@ -149,7 +152,7 @@ impl Segments {
         self: &'a Arc<Self>,
         client: &'a Arc<QuorumClient>,
         task: FileTask,
-    ) -> futures::future::BoxFuture<'a, (serde_json::Result<Vec<u8>>, Bytes)> {
+    ) -> BoxFuture<'a, (serde_json::Result<Vec<u8>>, Bytes)> {
         Box::pin(async move {
             match task {
                 FileTask::Order(order) => {

@@ -21,7 +21,7 @@ pub(crate) enum Mark {
 
 impl Mark {
     pub(crate) fn of(version: Option<Version>, head: &SegmentHead) -> Self {
-        match version {
+        match version.filter(|_| !head.is_deleted()) {
             Some(_) => Self::Of { life: head.life, last_commit: head.writers.first().copied() },
             None => Self::Missing,
         }

@@ -11,6 +11,7 @@
 //! A commit is a conditional write of the segment's head, under the version that its script began with. So the
 //! condition alone decides which writer wins. No lock, lease or clock takes part. Applications' connections, whose
 //! transactions stay open between requests, are in `stream.rs`. Files in an object store that are segments are in `files.rs`.
+//! The past of a segment is in `history.rs`, and changes of it as a whole are in `replace.rs`.
 //!
 //! Invariants:
 //! - No answer leaves before a majority confirmed, after the request began, the version that it rests on.
@@ -22,6 +23,7 @@
 //! requests of other processes ([`Segments::service`]).
 
 mod activity;
+mod backup;
 mod call;
 mod client;
 mod collect;
@@ -30,12 +32,14 @@ mod error;
 mod file;
 mod files;
 mod head;
+mod history;
 mod id;
 mod image;
 mod many;
 mod parts;
 mod pool;
 mod read;
+mod replace;
 mod request_size;
 mod runs;
 mod schemas;
@@ -55,10 +59,10 @@ use std::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tako_flatbuf::{ChangeOutcome, Condition, Record, SegmentHead};
+use tako_flatbuf::{Condition, Record, SegmentHead};
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{page_bytes_of, skip_comments, split, split_file};
-use tako_types::{Version, limits::SEGMENT_BYTES_MAX};
+use tako_sqlite::{skip_comments, split};
+use tako_types::Version;
 use tokio::{
     sync::{Semaphore, mpsc},
     time::Instant,
@@ -68,13 +72,13 @@ use tokio_util::sync::CancellationToken;
 use self::{
     activity::Activity,
     call::Cursors,
-    collect::{Named, head_change, is_usable},
+    collect::Named,
     commit::{WAITERS_MAX, Waiter},
-    files::{FileState, file_after, note_deletion},
+    files::FileState,
+    history::{Expiries, load_at, without_lost_file},
     image::Image,
     pool::Pool,
-    read::ReadJob,
-    runs::dropped,
+    read::{ReadJob, Source},
     stream::Streams,
 };
 pub use self::{
@@ -82,9 +86,11 @@ pub use self::{
     error::SegmentError,
     file::SqliteFile,
     files::{FileProblem, FilesOrder, FilesReport, ProblemKind, ScanCounts, ScanReport},
+    history::{History, HistoryEntry, format_time, parse_moment},
     id::SegmentId,
     many::{Failed, ManyQuery, Overview, Report, Selection, literal_prefix},
     pool::Launch,
+    replace::Changed,
     request_size::{SCRIPT_COPIES, json_values, request_bytes},
     runs::Sizes,
     stream::{
@@ -93,8 +99,8 @@ pub use self::{
     },
 };
 pub use tako_sqlite::{
-    Argument, Format, Script, ScriptError, SqlValue, Statement, StatementResult, Value,
-    statements_of,
+    Argument, Bounds, Format, Moment, Script, ScriptError, SqlValue, Statement, StatementResult,
+    Value, statements_of,
 };
 
 /// Times that a change begins again because another one was faster.
@@ -137,12 +143,13 @@ pub struct Segments {
     waiters: Arc<Semaphore>,
     streams: Streams,
     /// Scripts that wait to read a segment together.
-    reads: Mutex<HashMap<SegmentId, Vec<ReadJob>>>,
+    reads: Mutex<HashMap<Source, Vec<ReadJob>>>,
     /// Rows that other processes have not fetched yet, by cursor.
     cursors: Cursors,
     /// The parts of the segment that a scrub has seen last.
     named: Mutex<Named>,
     files: FileState,
+    expiries: Expiries,
 }
 
 impl std::fmt::Debug for Segments {
@@ -234,6 +241,7 @@ impl Segments {
             cursors: Cursors::default(),
             named: Mutex::default(),
             files: FileState::default(),
+            expiries: Expiries::default(),
         })
     }
 
@@ -282,7 +290,7 @@ impl Segments {
         self.forward(client, id, script).await
     }
 
-    /// Reads the whole database as an SQLite file.
+    /// Reads the whole database as an SQLite file: as it is, or as it was at a moment.
     ///
     /// # Errors
     /// [`SegmentError`].
@@ -290,134 +298,30 @@ impl Segments {
         &'a self,
         client: &'a Arc<QuorumClient>,
         id: &'a SegmentId,
+        at: Option<&'a Moment>,
     ) -> BoxFuture<'a, Result<(Version, SqliteFile), SegmentError>> {
         Box::pin(async move {
-            let _share = Image::share_for(client, &load(client, id).await?.1).await?;
+            let _share = Image::share_for(client, &load_at(client, id, at).await?.1).await?;
             for _ in 0..TRIES {
-                let (version, _, image) = self.read_image(client, id).await?;
+                let (version, _, image) = self.read_image(client, id, at).await?;
                 match image.file().await {
                     Err(SegmentError::FileReplaced) => {}
                     file => return Ok((version, file?)),
                 }
             }
-            Err(SegmentError::FileReplaced)
+            Err(without_lost_file(SegmentError::FileReplaced, at.is_some()))
         })
     }
 
-    /// Replaces the whole database by an SQLite file. An empty file makes an empty database.
-    ///
-    /// # Errors
-    /// [`SegmentError`].
-    pub fn upload<'a>(
-        self: &'a Arc<Self>,
-        client: &'a Arc<QuorumClient>,
-        id: &'a SegmentId,
-        condition: Condition,
-        file: SqliteFile,
-    ) -> BoxFuture<'a, Result<Version, SegmentError>> {
-        self.store_file(client, id, (condition, false), file)
-    }
-
-    fn store_file<'a>(
-        self: &'a Arc<Self>,
-        client: &'a Arc<QuorumClient>,
-        id: &'a SegmentId,
-        (condition, is_provisioned): (Condition, bool),
-        file: SqliteFile,
-    ) -> BoxFuture<'a, Result<Version, SegmentError>> {
-        Box::pin(async move {
-            self.check_warm(client, id)?;
-            if SEGMENT_BYTES_MAX < file.bytes() {
-                let text = format!("a segment has at most {SEGMENT_BYTES_MAX} bytes");
-                return Err(ScriptError::TooLarge(text).into());
-            }
-            let mut head =
-                SegmentHead { life: rand::random(), is_provisioned, ..SegmentHead::default() };
-            if let Some(bytes) = file.in_memory().cloned() {
-                head = off_the_runtime(move || {
-                    let (page_bytes, pages) = split_file(&bytes).map_err(SegmentError::Invalid)?;
-                    let count = u32::try_from(pages.len()).unwrap_or(u32::MAX);
-                    let packed =
-                        pages.into_iter().map(|(number, page)| Ok((number, head::pack(&page)?)));
-                    head::apply(
-                        &mut head,
-                        page_bytes,
-                        count,
-                        packed.collect::<Result<_, SegmentError>>()?,
-                    )?;
-                    Ok::<_, SegmentError>(head)
-                })
-                .await??;
-                if let Some(pool) = &self.pool {
-                    pool.check(&Image::new(&head, head.pages.iter().cloned().collect())).await?;
-                }
-                runs::spill(client, id, &mut head, &self.sizes).await?;
-            } else {
-                let whole = file.clone();
-                let start =
-                    off_the_runtime(move || whole.read(0..whole.bytes().min(100))).await??;
-                let size = page_bytes_of(&start, file.bytes()).map_err(SegmentError::Invalid)?;
-                let image = Image::of_file(file, size);
-                if let Some(pool) = &self.pool {
-                    pool.check(&image).await?;
-                }
-                head.page_bytes = u32::try_from(size).unwrap_or_default();
-                head.page_count = image.count;
-                head.parts = vec![runs::write_run(client, id, image, &[], &self.sizes).await?];
-            }
-            let made = head.parts.clone();
-            let replaced = async {
-                if self.pool.is_none() {
-                    self.check_at_a_node(client, id, &head).await?;
-                }
-                replace(client, id, &condition, Some((&mut head, &self.sizes))).await
-            };
-            match replaced.await {
-                Ok((version, _)) => Ok(version),
-                Err(error) => {
-                    if !matches!(error, SegmentError::Unknown(_)) {
-                        // Parts that stay after an error take only room.
-                        for part in made {
-                            let _ = parts::delete(client, id, part.id, part.is_index).await;
-                        }
-                    }
-                    Err(error)
-                }
-            }
-        })
-    }
-
-    /// Deletes a segment.
-    ///
-    /// # Errors
-    /// [`SegmentError::NotFound`] if there is none.
-    pub async fn delete(
-        &self,
-        client: &Arc<QuorumClient>,
-        id: &SegmentId,
-    ) -> Result<Version, SegmentError> {
-        let deleted = replace(client, id, &Condition::Present, None).await;
-        let (version, old) = deleted.map_err(|error| match error {
-            SegmentError::Exists => SegmentError::NotFound,
-            error => error,
-        })?;
-        let parts = old.parts.iter().map(|part| dropped(part, 0));
-        for part in parts.chain(old.dropped) {
-            // Parts that stay after an error take only room.
-            let _ = parts::delete(client, id, part.id, part.is_index).await;
-        }
-        Ok(version)
-    }
-
-    /// The head and the pages of a segment, at a version that a majority holds.
+    /// The head and the pages of a segment, at a version that a majority holds, or at a moment of its past.
     async fn read_image(
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
+        at: Option<&Moment>,
     ) -> Result<(Version, SegmentHead, Image), SegmentError> {
         for _ in 0..TRIES {
-            let (version, head) = load(client, id).await?;
-            let version = version.ok_or(SegmentError::NotFound)?;
+            let (version, head) = load_at(client, id, at).await?;
             if let Some(image) = Image::open(client, id, &head).await? {
                 return Ok((version, head, image));
             }
@@ -460,7 +364,25 @@ async fn load(
     client: &QuorumClient,
     id: &SegmentId,
 ) -> Result<(Option<Version>, SegmentHead), SegmentError> {
+    load_stored(client, id).await.map(unless_deleted)
+}
+
+/// [`load`] for those who write the head or read its history: they also get the head of a deleted segment.
+async fn load_stored(
+    client: &QuorumClient,
+    id: &SegmentId,
+) -> Result<(Option<Version>, SegmentHead), SegmentError> {
     head_in(client, client.get_of_majority(&id.key(), deadline(client)).await?)
+}
+
+fn unless_deleted(
+    (version, head): (Option<Version>, SegmentHead),
+) -> (Option<Version>, SegmentHead) {
+    if head.is_deleted() { no_head() } else { (version, head) }
+}
+
+fn no_head() -> (Option<Version>, SegmentHead) {
+    (None, SegmentHead { life: rand::random(), ..SegmentHead::default() })
 }
 
 fn head_in(
@@ -468,7 +390,7 @@ fn head_in(
     record: Option<Record>,
 ) -> Result<(Option<Version>, SegmentHead), SegmentError> {
     match record.filter(|record| record.is_live_at(client.clock().now_micros())) {
-        None => Ok((None, SegmentHead { life: rand::random(), ..SegmentHead::default() })),
+        None => Ok(no_head()),
         Some(record) => {
             let head = SegmentHead::decode(&record.value()).map_err(|error| {
                 ScriptError::Damaged(format!("its head cannot be read: {error}"))
@@ -476,45 +398,6 @@ fn head_in(
             Ok((Some(record.version()), head))
         }
     }
-}
-
-/// Puts a head in the place of the whole segment, if `condition` holds for it. `None` deletes the segment.
-/// Returns the version of the change, and the head that was replaced.
-async fn replace(
-    client: &QuorumClient,
-    id: &SegmentId,
-    condition: &Condition,
-    mut head: Option<(&mut SegmentHead, &Sizes)>,
-) -> Result<(Version, SegmentHead), SegmentError> {
-    for _ in 0..TRIES {
-        let (version, old) = load(client, id).await?;
-        if !condition.holds(version) {
-            return Err(SegmentError::Exists);
-        }
-        let mut change = parts::change(&id.key(), unchanged(version), None, 0);
-        if let Some((head, sizes)) = &mut head {
-            let now = client.clock().now_micros();
-            if !head.parts.iter().all(|part| is_usable(part, now, sizes)) {
-                return Err(SegmentError::Unavailable("the upload took too long; retry".into()));
-            }
-            head.dropped = old.dropped.clone();
-            head.dropped.extend(old.parts.iter().map(|part| dropped(part, now)));
-            head.file = file_after(&old);
-            change = head_change(id, (version, head), now, sizes);
-        } else {
-            note_deletion(client, id, &old).await?;
-        }
-        match client.change_from_here(&change, deadline(client)).await? {
-            ChangeOutcome::Done { version, .. } => return Ok((version, old)),
-            // Another change came between; judge again.
-            ChangeOutcome::Fails { .. } => {}
-            ChangeOutcome::Unknown { reason } => return Err(SegmentError::Unknown(reason)),
-            ChangeOutcome::Cannot(misfit) => {
-                return Err(SegmentError::Unavailable(format!("{misfit:?}")));
-            }
-        }
-    }
-    Err(lost_to_others())
 }
 
 /// The error after [`TRIES`] changes of a head have lost against others.

@@ -38,7 +38,8 @@ use self::{
 };
 pub use self::{overview::Overview, partition::literal_prefix};
 use crate::{
-    RowSender, Rows, SegmentError, SegmentId, Segments, call::Task, deadline, read::begin,
+    RowSender, Rows, SegmentError, SegmentId, Segments, call::Task, deadline, history::check_reach,
+    read::begin,
 };
 
 /// Most partitions that one request works on at once.
@@ -123,6 +124,9 @@ impl Segments {
             if let Selection::Matching { pattern, .. } = &query.selection {
                 compile(pattern)?;
             }
+            if let Some(at) = &query.script.at {
+                check_reach(client, at)?;
+            }
             let shows_progress = query.script.format == Format::Stream;
             let (sender, mut rows) = mpsc::channel(2);
             let (this, client) = (self.clone(), client.clone());
@@ -145,6 +149,39 @@ impl Segments {
                 false => begin(rows).await,
             }
         })
+    }
+
+    /// Removes the expired history of all segments now: all of it, if the cluster keeps none. Returns the number of
+    /// segments that it has looked at.
+    ///
+    /// # Errors
+    /// [`SegmentError`] if some may still have such history.
+    pub async fn expire_all(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+    ) -> Result<u64, SegmentError> {
+        let expire = |partition| async move {
+            let (prefix, pattern, mut count) = (String::new(), String::new(), 0);
+            let mut task =
+                PartitionTask { partition, prefix, pattern, after: None, work: Work::Expire };
+            loop {
+                let (page, _) = self.next_page(client, &task).await?;
+                for (id, found) in page.found {
+                    if let Found::Failed(error) = found {
+                        return Err(SegmentError::In(id, error.into()));
+                    }
+                    count += 1;
+                }
+                task.after = page.upto;
+                if task.after.is_none() {
+                    return Ok(count);
+                }
+            }
+        };
+        let (all, at_once) = partitions(client);
+        let counts: Vec<_> =
+            stream::iter(all).map(expire).buffer_unordered(at_once).collect().await;
+        counts.into_iter().sum()
     }
 
     async fn gather_and_merge(

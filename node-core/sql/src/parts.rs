@@ -11,14 +11,15 @@
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tako_flatbuf::{
-    ChangeOutcome, Condition, Record, RecordHead, SEGMENT_INDEX_FLAG, SegmentHead, SegmentIndex,
+    ChangeOutcome, Condition, Record, RecordHead, SEGMENT_INDEX_FLAG, SEGMENT_POINT_FLAG,
+    SegmentHead, SegmentIndex,
 };
 use tako_node_core::replication::{Change, QuorumClient, Read};
 pub(crate) use tako_sqlite::Packed;
 use tako_sqlite::ScriptError;
-use tako_types::{Kind, StoredKey, Version};
+use tako_types::{DELETED_SEGMENT_EXPIRY, Kind, StoredKey, Version};
 
-use crate::{SegmentError, SegmentId, deadline};
+use crate::{SegmentError, SegmentId, deadline, unchanged};
 
 /// Times that a part is written if it is unknown whether it was stored.
 const PART_TRIES: usize = 3;
@@ -31,8 +32,17 @@ pub(crate) async fn read_pages(
     id: &SegmentId,
     part: u64,
 ) -> Result<Option<Vec<(u32, Bytes)>>, SegmentError> {
+    Ok(read_head(client, id, part).await?.map(|head| head.pages))
+}
+
+/// A part in the form of a head: pages, a point of the history, or a list of points. `None` if it is gone.
+pub(crate) async fn read_head(
+    client: &QuorumClient,
+    id: &SegmentId,
+    part: u64,
+) -> Result<Option<SegmentHead>, SegmentError> {
     let Some(value) = read_value(client, id.part_key(part)).await? else { return Ok(None) };
-    Ok(Some(SegmentHead::decode(&value).map_err(|error| damaged(&error))?.pages))
+    Ok(Some(SegmentHead::decode(&value).map_err(|error| damaged(&error))?))
 }
 
 /// An index of parts; `None` if it is gone.
@@ -77,6 +87,15 @@ pub(crate) async fn write_index(
     index: &SegmentIndex,
 ) -> Result<u64, SegmentError> {
     write_part(client, id, index.encode(), SEGMENT_INDEX_FLAG).await
+}
+
+/// Writes a point of the history, or a list of points. Returns its number, once a majority holds it.
+pub(crate) async fn write_point(
+    client: &QuorumClient,
+    id: &SegmentId,
+    head: &SegmentHead,
+) -> Result<u64, SegmentError> {
+    Box::pin(write_part(client, id, head.encode(), SEGMENT_POINT_FLAG)).await
 }
 
 async fn write_part(
@@ -160,6 +179,28 @@ pub(crate) fn change(
     let kind = if value.is_some() { Kind::Value } else { Kind::Tombstone };
     let fields = RecordHead { version: Version::ZERO, kind, expires_at_micros: 0, flags };
     Change::new(condition, Record::encode(key, fields, None, &value.unwrap_or_default()))
+}
+
+/// The conditional write that replaces the head of this version.
+pub(crate) fn change_of_head(
+    id: &SegmentId,
+    version: Option<Version>,
+    head: &SegmentHead,
+) -> Change {
+    let expires_at_micros = if head.is_deleted() { DELETED_SEGMENT_EXPIRY } else { 0 };
+    let fields =
+        RecordHead { version: Version::ZERO, kind: Kind::Value, expires_at_micros, flags: 0 };
+    Change::new(unchanged(version), Record::encode(&id.key(), fields, None, &head.encode()))
+}
+
+/// Replaces the head of this version by one that names no new part.
+pub(crate) async fn write_head(
+    client: &QuorumClient,
+    id: &SegmentId,
+    version: Option<Version>,
+    head: &SegmentHead,
+) -> Result<ChangeOutcome, SegmentError> {
+    Ok(client.change_from_here(&change_of_head(id, version, head), deadline(client)).await?)
 }
 
 impl SegmentId {

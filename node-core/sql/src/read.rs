@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{Script, ScriptError};
+use tako_sqlite::{Moment, Script, ScriptError};
 use tako_types::Version;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -22,8 +22,8 @@ use tokio::{
 use crate::{
     Answer, Rows, SegmentError, SegmentId, Segments,
     files::on_one_file,
+    history::{load_at, without_lost_file},
     image::Image,
-    load,
     pool::{Lane, Lease, Pool, TimeLimit},
 };
 
@@ -31,6 +31,9 @@ use crate::{
 const GATHERED_BYTES: usize = 256 << 10;
 /// Most scripts of a batch.
 const BATCH_MAX: usize = 64;
+
+/// A segment as it is, or as it was at a moment. Scripts that read the same one share a batch.
+pub(crate) type Source = (SegmentId, Option<Moment>);
 
 /// A script that waits to read a segment.
 pub(crate) struct ReadJob {
@@ -48,7 +51,9 @@ impl Segments {
         script: Script,
     ) -> Result<Answer, SegmentError> {
         self.activity.count(id);
-        on_one_file(client, script, |script| self.read_once(client, id, script)).await
+        let is_past = script.at.is_some();
+        let read = on_one_file(client, script, |script| self.read_once(client, id, script)).await;
+        read.map_err(|error| without_lost_file(error, is_past))
     }
 
     async fn read_once(
@@ -59,16 +64,16 @@ impl Segments {
     ) -> Result<Answer, SegmentError> {
         let (answer, answered) = oneshot::channel();
         let limit = TimeLimit::of(&script);
-        let token = script.token.clone();
+        let (token, source) = (script.token.clone(), (id.clone(), script.at.clone()));
         let is_first = {
             let mut reads = self.reads.lock();
-            let waiting = reads.entry(id.clone()).or_default();
+            let waiting = reads.entry(source.clone()).or_default();
             waiting.push(ReadJob { script, limit, answer });
             waiting.len() == 1
         };
         if is_first {
             // A task of its own, because the client that came first may leave.
-            tokio::spawn(self.clone().read_batch(client.clone(), id.clone(), token));
+            tokio::spawn(self.clone().read_batch(client.clone(), source, token));
         }
         let answer = timeout_at(limit.ends, answered).await.map_err(|_| limit.reached())?;
         let answer = answer.map_err(|_| SegmentError::Unavailable("the read ended".into()))?;
@@ -79,21 +84,22 @@ impl Segments {
     async fn read_batch(
         self: Arc<Self>,
         client: Arc<QuorumClient>,
-        id: SegmentId,
+        source: Source,
         token: Option<String>,
     ) {
+        let (id, at) = (&source.0, source.1.as_ref());
         let Some(pool) = &self.pool else { return };
         let (token, mut left, mut is_last) = (token.as_deref(), Vec::new(), false);
         loop {
-            let lease = pool.lease(&id, Lane::Short, token).await;
+            let lease = pool.lease(id, Lane::Short, token).await;
             let mut jobs: Vec<ReadJob> = std::mem::take(&mut left);
             jobs.retain(|job| !job.answer.is_closed());
             if jobs.is_empty() && !is_last {
-                (jobs, is_last) = self.next_batch(&id);
+                (jobs, is_last) = self.next_batch(&source);
             }
-            match self.open_newest((pool, Lane::Short, token), &client, &id, lease).await {
+            match self.open_version((pool, Lane::Short, token), &client, (id, at), lease).await {
                 Ok((lease, version)) => {
-                    left = self.answer_batch(&client, &id, lease, version, jobs).await;
+                    left = self.answer_batch(&client, id, lease, version, jobs).await;
                 }
                 Err(error) => {
                     for job in jobs {
@@ -108,36 +114,40 @@ impl Segments {
     }
 
     /// Takes the scripts that wait for a segment. If it takes all, the next one begins another batch.
-    fn next_batch(&self, id: &SegmentId) -> (Vec<ReadJob>, bool) {
+    fn next_batch(&self, source: &Source) -> (Vec<ReadJob>, bool) {
         let mut reads = self.reads.lock();
-        let mut jobs = reads.remove(id).unwrap_or_default();
+        let mut jobs = reads.remove(source).unwrap_or_default();
         let rest = jobs.split_off(jobs.len().min(BATCH_MAX));
         let is_last = rest.is_empty();
         if !is_last {
-            reads.insert(id.clone(), rest);
+            reads.insert(source.clone(), rest);
         }
         drop(reads);
         jobs.retain(|job| !job.answer.is_closed());
         (jobs, is_last)
     }
 
-    /// Opens the version that a majority has now, unless it is open.
-    async fn open_newest(
+    /// Opens the version that a majority has now, or the one of a moment, unless it is open.
+    async fn open_version(
         &self,
         (pool, lane, token): (&Pool, Lane, Option<&str>),
         client: &Arc<QuorumClient>,
-        id: &SegmentId,
+        (id, at): (&SegmentId, Option<&Moment>),
         mut lease: Lease,
     ) -> Result<(Lease, Version), SegmentError> {
-        let (version, head) = load(client, id).await?;
-        let version = version.ok_or(SegmentError::NotFound)?;
+        let (version, head) = load_at(client, id, at).await?;
         if lease.reads_at(id, version) {
             return Ok((lease, version));
         }
         // Others may use the process while the pages are read.
         drop(lease);
         let _share = Image::share_for(client, &head).await?;
-        let (version, _, image) = self.read_image(client, id).await?;
+        let (version, image) = match Image::open(client, id, &head).await? {
+            Some(image) => (version, image),
+            None => {
+                self.read_image(client, id, at).await.map(|(version, _, image)| (version, image))?
+            }
+        };
         let image = pool.prepare(image).await?;
         lease = pool.lease(id, lane, token).await;
         if !lease.reads_at(id, version) {
@@ -204,7 +214,8 @@ impl Segments {
         let open = async {
             let token = script.token.as_deref();
             let lease = pool.lease(&id, Lane::Long, token).await;
-            self.open_newest((pool, Lane::Long, token), &client, &id, lease).await
+            self.open_version((pool, Lane::Long, token), &client, (&id, script.at.as_ref()), lease)
+                .await
         };
         let opened = tokio::select! {
             biased;

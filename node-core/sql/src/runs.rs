@@ -43,6 +43,8 @@ pub struct Sizes {
     pub dropped_parts: usize,
     /// Age in microseconds from which a scrub deletes a part, if no head or index names it.
     pub orphan_micros: u64,
+    /// Number of points of a history that become one list.
+    pub listed_points: usize,
 }
 
 impl Default for Sizes {
@@ -55,6 +57,7 @@ impl Default for Sizes {
             dropped_micros: 600_000_000,
             dropped_parts: 128,
             orphan_micros: 86_400_000_000,
+            listed_points: 16,
         }
     }
 }
@@ -339,11 +342,16 @@ async fn arrange(
     .await?
 }
 
+/// The dropped parts that wait only for their time. The others are needed by the history, and expire with it.
+pub(crate) fn waiting(head: &SegmentHead) -> &[DroppedPart] {
+    if head.points().is_empty() { &head.dropped } else { &[] }
+}
+
 /// Dropped parts that may be deleted now: at most as many as a task deletes in a short time.
 pub(crate) fn due(head: &SegmentHead, now_micros: u64, sizes: &Sizes) -> Vec<DroppedPart> {
     let is_due =
         |part: &&DroppedPart| part.micros.saturating_add(sizes.dropped_micros) < now_micros;
-    head.dropped.iter().filter(is_due).take(DELETED_MAX).copied().collect()
+    waiting(head).iter().filter(is_due).take(DELETED_MAX).copied().collect()
 }
 
 /// Deletes dropped parts. Returns the numbers of those that are gone.

@@ -15,7 +15,6 @@ use tako_types::{Kind, NAMESPACE_SCHEMAS, StoredKey, limits::SEGMENT_ID_BYTES_MA
 use crate::{
     SegmentError, SegmentId, Segments, TRIES, deadline, load, lost_to_others,
     parts::{self, write},
-    unchanged,
 };
 
 /// The schema that is there from the start.
@@ -129,8 +128,7 @@ impl Segments {
                 return Ok(bytes);
             }
             let head = SegmentHead { is_provisioned, ..head };
-            let value = Some(head.encode());
-            let changed = parts::write(client, &id.key(), unchanged(Some(version)), value).await?;
+            let changed = parts::write_head(client, id, Some(version), &head).await?;
             if let ChangeOutcome::Done { .. } = changed {
                 return Ok(bytes);
             }

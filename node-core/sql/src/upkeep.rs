@@ -102,7 +102,8 @@ impl Segments {
     ) -> Duration {
         // A crowded segment first merges the runs that it has kept.
         let base = base.filter(|_| upkeep.load == Load::Light);
-        let dropped = base.iter().flat_map(|base| &base.head.dropped).map(|part| part.micros).min();
+        let dropped =
+            base.iter().flat_map(|base| runs::waiting(&base.head)).map(|part| part.micros).min();
         let due = dropped.map(|since| since.saturating_add(self.sizes.dropped_micros));
         let left = due.map_or(0, |due| due.saturating_sub(client.clock().now_micros()));
         IDLE.max(Duration::from_micros(left))
@@ -158,7 +159,7 @@ impl Segments {
         }
         self.tidy(client, id, base, upkeep).await;
         let is_busy = upkeep.merging.is_some() || upkeep.deleting.is_some();
-        is_busy || base.as_ref().is_some_and(|base| !base.head.dropped.is_empty())
+        is_busy || base.as_ref().is_some_and(|base| !runs::waiting(&base.head).is_empty())
     }
 
     /// Puts a short merged run into the head in memory. If this returns `true`, the caller stores that head next,

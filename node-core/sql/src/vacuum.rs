@@ -7,7 +7,7 @@
 
 use std::{io::Write as _, sync::Arc};
 
-use tako_flatbuf::Condition;
+use tako_flatbuf::{Cause, Condition};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{Program, Script, Statement};
 
@@ -46,7 +46,7 @@ impl Segments {
         }
         let same = Condition::OneOf(copy.version.into_iter().collect());
         let file = SqliteFile::from_disk(file).await?;
-        match self.store_file(client, id, (same, turn.head.is_provisioned), file).await {
+        match self.store_file(client, id, (same, Cause::Vacuum), file).await {
             Ok(version) => Ok(Answer { version: Some(version), rows }),
             Err(SegmentError::Exists) => Err(SegmentError::Unavailable(
                 "another node has written the segment meanwhile; retry".into(),

@@ -71,6 +71,7 @@ impl Replica {
             more: false,
             disk_fault: self.disk_fault(),
             store_fault: self.store_fault(),
+            generation: tako_types::GENERATION,
         };
         let mut entries = 0;
         for p in self.engine.held(&current).into_iter().filter(|p| from <= *p) {

@@ -4,11 +4,13 @@
 //! which names others. The tails of the replicas are pulled at slightly different instants. So a
 //! step can have a head, but not the part that was written just before it. Such a head waits for the
 //! next step, and so does an index. Otherwise a backup, or the loss of all nodes, could leave a
-//! segment without some of its pages.
+//! segment without some of its pages. The points of its history are parts that name others too.
 
 use std::collections::HashSet;
 
-use tako_flatbuf::{Record, Request, Response, SEGMENT_INDEX_FLAG, SegmentHead, SegmentIndex};
+use tako_flatbuf::{
+    Record, Request, Response, SEGMENT_INDEX_FLAG, SEGMENT_POINT_FLAG, SegmentHead, SegmentIndex,
+};
 use tako_types::{
     KeyMap, Kind, NAMESPACE_PARTS, NAMESPACE_SEGMENTS, PartitionId, StoredKey,
     limits::CALL_DEADLINE,
@@ -29,15 +31,18 @@ impl Snapshotter {
     ) -> Result<(), StepError> {
         // Indexes first, because a head must wait if its index waits.
         self.leave_out_torn(p, records, |key, record, _| parts_of_index(key, record)).await?;
-        self.leave_out_torn(p, records, new_parts).await
+        // A list of points must wait if one of them does, and so on up to the head.
+        while self.leave_out_torn(p, records, parts_of_point).await? {}
+        self.leave_out_torn(p, records, parts_of_head).await.map(drop)
     }
 
+    /// Returns `true` if it has removed a record.
     async fn leave_out_torn(
         &self,
         p: PartitionId,
         records: &mut KeyMap<Record>,
         parts_of: fn(&StoredKey, &Record, u64) -> Vec<(StoredKey, bool)>,
-    ) -> Result<(), StepError> {
+    ) -> Result<bool, StepError> {
         let now = self.replica_client.passed_micros(self.engine.clock().now_micros());
         let (mut torn, mut late) = (Vec::new(), KeyMap::default());
         let named = records.iter().map(|(key, record)| (key, parts_of(key, record, now)));
@@ -45,7 +50,7 @@ impl Snapshotter {
         // The same order in each run of a simulation.
         named.sort_unstable_by_key(|(key, _)| key.as_bytes());
         for (key, parts) in named {
-            for (part, is_index) in parts {
+            for (part, names_others) in parts {
                 if records.contains_key(&part)
                     || late.contains_key(&part)
                     || self.is_stored(p, &part).await?
@@ -53,7 +58,7 @@ impl Snapshotter {
                     continue;
                 }
                 // It was written after the tails were pulled. Under constant writes, that is so at each step.
-                match self.fetch_part(p, &part).await.filter(|_| !is_index) {
+                match self.fetch_part(p, &part).await.filter(|_| !names_others) {
                     Some(record) => drop(late.insert(part, record)),
                     None => {
                         torn.push(key.clone());
@@ -76,12 +81,12 @@ impl Snapshotter {
                         .is_none_or(|(id, _)| !waiting.contains(id))
             });
         }
-        for key in torn {
+        for key in &torn {
             tracing::debug!(partition = p.0, ?key, "a segment waits for the next step");
-            records.remove(&key);
+            records.remove(key);
         }
         records.extend(late);
-        Ok(())
+        Ok(!torn.is_empty())
     }
 
     /// Gets a part from a replica whose journal has it.
@@ -126,15 +131,32 @@ fn parts_of_index(key: &StoredKey, record: &Record) -> Vec<(StoredKey, bool)> {
     index.parts.iter().map(|(id, _)| (StoredKey::of_part(segment, *id), false)).collect()
 }
 
-/// Keys of the parts that a head names and that may be too new for the snapshot; `true` for an index.
-fn new_parts(key: &StoredKey, record: &Record, now: u64) -> Vec<(StoredKey, bool)> {
+/// [`new_parts`] of a point, or of a list of points.
+fn parts_of_point(key: &StoredKey, record: &Record, now: u64) -> Vec<(StoredKey, bool)> {
+    let part = key.key();
+    let is_point = part.namespace() == NAMESPACE_PARTS && record.head().flags == SEGMENT_POINT_FLAG;
+    let segment = StoredKey::split_part(part.bytes()).filter(|_| is_point);
+    segment.map(|(segment, _)| new_parts(segment, record, now)).unwrap_or_default()
+}
+
+/// [`new_parts`] of a segment's present head.
+fn parts_of_head(key: &StoredKey, record: &Record, now: u64) -> Vec<(StoredKey, bool)> {
     let segment = key.key();
-    if segment.namespace() != NAMESPACE_SEGMENTS || record.kind() != Kind::Value {
+    match segment.namespace() {
+        NAMESPACE_SEGMENTS => new_parts(segment.bytes(), record, now),
+        _ => Vec::new(),
+    }
+}
+
+/// Keys of the parts that a head names and that may be too new for the snapshot; `true` for one that names others.
+fn new_parts(segment: &[u8], record: &Record, now: u64) -> Vec<(StoredKey, bool)> {
+    if record.kind() != Kind::Value {
         return Vec::new();
     }
     // A damaged head is not judged here. Its readers report it.
     let Ok(head) = SegmentHead::decode(&record.value()) else { return Vec::new() };
-    let is_new = |micros: u64| now < micros.saturating_add(NEW_MICROS);
-    let parts = head.parts.iter().filter(|part| is_new(part.micros));
-    parts.map(|part| (StoredKey::of_part(segment.bytes(), part.id), part.is_index)).collect()
+    let runs = head.parts.iter().map(|part| (part.id, part.micros, part.is_index));
+    let all = runs.chain(head.points().iter().map(|point| (point.id, point.until_micros, true)));
+    let new = all.filter(|(_, micros, _)| now < micros.saturating_add(NEW_MICROS));
+    new.map(|(id, _, names_others)| (StoredKey::of_part(segment, id), names_others)).collect()
 }

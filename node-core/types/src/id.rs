@@ -95,6 +95,12 @@ number_id! {
     ClusterId(u128)
 }
 
+/// The newest generation of features that this program has. The features of a generation store data that earlier
+/// programs cannot read. So a cluster uses them only if it was created with them, or once its operator has asked.
+///
+/// 0: the releases 0.1.0. 1: the history of segments.
+pub const GENERATION: u8 = 1;
+
 /// A cluster, with the clusters from which its data were restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lineage {
@@ -139,6 +145,22 @@ impl ClusterId {
         let mark = u128::from(Self::mark(random));
         let id = Self(random >> 32 << 32 | mark);
         if plus_is_space { Self(id.0 ^ 1) } else { id }
+    }
+
+    /// This id with a second mark, which records the [`GENERATION`] of the program that creates the cluster.
+    #[must_use]
+    pub fn of_generation(self, generation: u8) -> Self {
+        let high = self.0 >> 64 << 64;
+        let mark = Self::mark(high) ^ u32::from(generation);
+        Self::drawn(high | u128::from(mark) << 32, self.plus_is_space())
+    }
+
+    /// The generation that [`Self::of_generation`] has recorded; 0 for an id without that mark.
+    #[must_use]
+    pub fn generation(self) -> u8 {
+        let marked = (self.0 >> 32) as u32 ^ Self::mark(self.0 >> 64 << 64);
+        // So few values count that no earlier id has one by chance.
+        u8::try_from(marked).ok().filter(|generation| *generation < 16).unwrap_or(0)
     }
 
     /// True if a plus sign in a URL means a space; see [`Self::drawn`].
@@ -202,5 +224,18 @@ mod tests {
         let first =
             |seed: u64| u128::from(seed) << 64 | u128::from(seed.rotate_left(29) ^ 0x9e37_79b9);
         assert!((1..10_000).all(|seed| ClusterId(first(seed * 7_919)).plus_is_space()));
+    }
+
+    #[test]
+    fn an_id_tells_the_generation_that_created_its_cluster() {
+        for seed in (1..10_000_u64).map(|n| n.wrapping_mul(0x2545_f491_4f6c_dd1d)) {
+            let random = u128::from(seed) << 64 | u128::from(seed.rotate_left(29) ^ 0x9e37_79b9);
+            let earlier = ClusterId::drawn(random, seed % 2 == 0);
+            assert_eq!(earlier.generation(), 0);
+            for generation in [0, 1, 2] {
+                let id = earlier.of_generation(generation);
+                assert_eq!((id.generation(), id.plus_is_space()), (generation, seed % 2 == 0));
+            }
+        }
     }
 }

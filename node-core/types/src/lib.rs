@@ -19,12 +19,14 @@ mod version;
 
 pub use clock::{Clock, Drift, HybridClock, SystemClock};
 pub use error::ErrorKind;
-pub use id::{ClusterId, Epoch, Incarnation, Lineage, Lsn, NodeId, PartitionId, StepNumber};
+pub use id::{
+    ClusterId, Epoch, GENERATION, Incarnation, Lineage, Lsn, NodeId, PartitionId, StepNumber,
+};
 pub use key::{
     DigestMap, Key, KeyError, KeyMap, NAMESPACE_DELETED, NAMESPACE_PARTS, NAMESPACE_SCHEMAS,
     NAMESPACE_SEGMENTS, NAMESPACE_STORE, NAMESPACE_VALUES, StoredKey,
 };
 pub use latency::{BOUNDS_MICROS, Latency};
-pub use stat::RecordStat;
+pub use stat::{DELETED_SEGMENT_EXPIRY, RecordStat};
 pub use text::{odd_space, text_of, without_pairs};
 pub use version::{Kind, Version, merge_order};

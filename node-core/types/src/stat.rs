@@ -16,6 +16,10 @@ pub struct RecordStat {
     pub value_bytes: u64,
 }
 
+/// The expiry that marks the head of a deleted segment, which stays for its history. So listings can leave it out
+/// without reading it. The time is in the year 9999, and no other head has an expiry.
+pub const DELETED_SEGMENT_EXPIRY: u64 = 253_370_764_800_000_000;
+
 impl RecordStat {
     /// Makes the entry of a value that does not expire.
     #[must_use]

@@ -120,6 +120,20 @@ impl Backups {
         self.snapshots.shared.options.partitions_log2
     }
 
+    /// Opens one partition of a backup; `None` if it was empty. The caller closes it.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the store fails.
+    pub async fn reader(
+        &self,
+        backup: &Backup,
+        partition: PartitionId,
+    ) -> Result<Option<crate::PartitionReader>, BackupError> {
+        let Some(held) = backup.partitions.get(&partition) else { return Ok(None) };
+        let opening = self.snapshots.reader_at(partition, held.checkpoint).await;
+        opening.map(Some).map_err(BackupError::of(partition))
+    }
+
     /// The partitions that have a database.
     async fn existing(&self) -> Result<BTreeSet<PartitionId>, BackupError> {
         let log2 = self.partitions_log2();

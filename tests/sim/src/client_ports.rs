@@ -36,6 +36,7 @@ pub fn segments() -> Arc<Segments> {
         runs: 2,
         dropped_micros: 5_000_000,
         dropped_parts: 4,
+        listed_points: 3,
         // Far above the offset between clocks, as in a real cluster.
         orphan_micros: 300_000_000,
     };
@@ -55,6 +56,14 @@ impl ClientPorts {
         dead: &CancellationToken,
     ) -> io::Result<Self> {
         let listener = network.listen(&address(process)).await?;
+        if let Some(segments) = segments.clone() {
+            let (serving, dead) = (serving.clone(), dead.clone());
+            tokio::spawn(
+                dead.run_until_cancelled_owned(
+                    async move { segments.tend_history(&serving).await },
+                ),
+            );
+        }
         let segments = segments.or_else(|| Some(Segments::of_proxy(Launch::Here)));
         let gateway =
             Gateway::new(serving.clone(), GatewayOptions { segments, ..GatewayOptions::default() });

@@ -34,6 +34,7 @@ mod neighbour;
 pub mod network;
 pub mod notes;
 pub mod operator;
+pub mod past;
 pub mod plan;
 pub mod run;
 pub mod scenario;

@@ -24,6 +24,7 @@ use crate::{
     listings::{Lister, steady_keys},
     load,
     notes::Notes,
+    past::PastClient,
     plan::{Fault, Kind, plan},
     scenario::Scenario,
     siblings::{self, SiblingsClient},
@@ -236,6 +237,9 @@ async fn go(
         scenario.schedule.is_some_and(|it| it.has_bad_disk()) && order.without.is_empty();
     let operator = has_bad_disk.then(|| tokio::spawn(bad_disk::watch(world.clone())));
     let clocks = planned.iter().any(|planned| matches!(planned.fault, Fault::Clock { .. }));
+    let of_past =
+        PastClient::new(world, notes, others + 5, chance.part("client of the past"), clocks);
+    let of_past = tokio::spawn(of_past.run(scenario.think, until));
     for (at, planned) in planned.into_iter().enumerate() {
         sleep_until(began + planned.at).await;
         if !order.without.contains(&at) {
@@ -254,6 +258,7 @@ async fn go(
     for client in of_sql {
         bank.push(client.await.map_err(|error| format!("a client of SQL: {error}"))?);
     }
+    let mut of_past = of_past.await.map_err(|error| format!("the client of the past: {error}"))?;
     world.settle(SETTLE_MAX).await?;
     world.archive().ended().await?;
     // Frames that a cut held back until it healed have arrived after this time.
@@ -267,6 +272,7 @@ async fn go(
     for client in &mut bank {
         client.check().await;
     }
+    of_past.check().await;
     world.rot_and_heal(&keys, chance).await?;
     // Replicas agree by now, so the reads should repair nothing. If they did, wait until that is covered.
     world.quiet(SETTLE_MAX).await?;

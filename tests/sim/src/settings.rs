@@ -11,6 +11,7 @@ use crate::{
     elastic::{Elastic, REPLACE_AFTER, zone},
     layout,
     operator::Stand,
+    past::WINDOW,
     scenario::Scenario,
 };
 
@@ -190,6 +191,7 @@ impl Settings {
             self.blocks_mib,
             self.request_deadline.as_millis(),
         ));
+        text.push_str(&format!("segment_history: {}s\n", WINDOW.as_secs()));
         if scenario.backups {
             text.push_str("backups: [{every: 1m, keep: 2}]\n");
         }

@@ -70,6 +70,7 @@ fn standings(document: &Published, down: &BTreeSet<NodeId>) -> Standings {
         more: false,
         disk_fault: None,
         store_fault: None,
+        generation: 0,
     };
     document
         .nodes()

@@ -114,6 +114,7 @@ mod tests {
             more: false,
             disk_fault: None,
             store_fault: None,
+            generation: 0,
         }
     }
 

@@ -62,6 +62,8 @@ pub struct World {
     pub hangs: Arc<AtomicBool>,
     /// True if a node has a later step each time it is asked, and n2 stays one behind n1.
     pub steps_on: Arc<AtomicBool>,
+    /// While set, the nodes have the features of this release.
+    pub are_upgraded: Arc<AtomicBool>,
     stop: CancellationToken,
 }
 
@@ -73,6 +75,7 @@ impl World {
             stuck_in: Arc::default(),
             hangs: Arc::default(),
             steps_on: Arc::default(),
+            are_upgraded: Arc::default(),
             stop: CancellationToken::new(),
             network,
         };
@@ -85,6 +88,7 @@ impl World {
                 stuck_in: world.stuck_in.clone(),
                 hangs: world.hangs.clone(),
                 steps_on: world.steps_on.clone(),
+                are_upgraded: world.are_upgraded.clone(),
                 steps: AtomicU64::new(if id == "n1" { 2 } else { 1 }),
             });
             tokio::spawn(serve(listener, node, ServeOptions::default(), world.stop.clone()));
@@ -371,6 +375,7 @@ struct Node {
     stuck_in: Arc<Mutex<Option<Phase>>>,
     hangs: Arc<AtomicBool>,
     steps_on: Arc<AtomicBool>,
+    are_upgraded: Arc<AtomicBool>,
     steps: AtomicU64,
 }
 
@@ -421,6 +426,7 @@ impl Service for Node {
                     more: false,
                     disk_fault: None,
                     store_fault: None,
+                    generation: self.are_upgraded.load(Ordering::SeqCst).into(),
                 })),
                 Request::ForceStep { .. } if hangs => std::future::pending().await,
                 _ => Err(RpcError::unavailable("it does nothing else")),

@@ -2,18 +2,25 @@
 //!
 //! ```text
 //! tokens.rs   reads and checks the file of tokens
+//! issuers.rs  the same for the applications that sign tokens
+//! signed.rs   checks their tokens, with signatures.rs
 //! rate.rs     limits the requests of a token
 //! ```
-//! Invariants: a token is compared by its SHA-256, and the token itself is never kept. A right that
-//! no scope of the token names is refused. How clients send their tokens is in `http/access.rs` and
+//! Invariants: a token of the file is compared by its SHA-256, and the token itself is never kept. A right that
+//! no scope of the token names is refused. A signed token has no right but [`Grant::may_use`].
+//! How clients send their tokens is in `http/access.rs` and
 //! `memcached/access.rs`.
 
+mod issuers;
 mod rate;
+mod signatures;
+mod signed;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
 use std::{
+    collections::HashMap,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -22,15 +29,34 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+pub use signed::Claims;
+use tako_segments::Bounds;
 pub use tokens::{Scope, TokensError, digest_of};
 
-use self::tokens::{Token, Tokens, text_in};
+use self::{
+    issuers::Issuers,
+    signed::{Signed, seems_signed},
+    tokens::{Token, Tokens, text_in},
+};
+
+/// Most signed tokens that are remembered as verified.
+const VERIFIED_MAX: usize = 10_000;
+
+/// The issuers in force, and the tokens that were verified against them.
+#[derive(Default)]
+struct Signers {
+    issuers: Issuers,
+    /// By their SHA-256. A signature costs more than most requests.
+    verified: Mutex<HashMap<[u8; 32], Arc<Signed>>>,
+}
 
 /// The tokens in force.
 pub struct Access {
     path: PathBuf,
     tokens: RwLock<Arc<Tokens>>,
+    issuers_path: Option<PathBuf>,
+    signers: RwLock<Arc<Signers>>,
     /// Grows with each reload. A grant from before the reload looks its token up again.
     generation: AtomicU64,
 }
@@ -45,8 +71,15 @@ impl std::fmt::Debug for Access {
 #[derive(Clone)]
 pub(crate) struct Grant {
     access: Arc<Access>,
-    token: Arc<Token>,
+    token: Shown,
     generation: u64,
+}
+
+/// The token that a client has shown.
+#[derive(Clone)]
+enum Shown {
+    OfFile(Arc<Token>),
+    Signed(Arc<Signed>),
 }
 
 /// Reason why a request is refused.
@@ -54,6 +87,10 @@ pub(crate) struct Grant {
 pub(crate) enum Refusal {
     /// The token is unknown, or was removed from the file.
     Unknown,
+    /// The signed token is not valid, for this reason.
+    Invalid(String),
+    /// The signed token is for another database, or the request is for none.
+    Database,
     /// The token lacks this scope.
     Scope(Scope),
     /// The token does not cover this key.
@@ -66,6 +103,10 @@ impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Unknown => f.write_str("the token is not known here"),
+            Self::Invalid(why) => f.write_str(why),
+            Self::Database => f.write_str(
+                "a signed token opens only its own database, at /db/<id>/ and /sql/<id>",
+            ),
             Self::Scope(scope) => write!(f, "the token lacks the scope `{}`", scope.as_str()),
             Self::Key => f.write_str("the token is for other keys"),
             Self::Rate(_) => f.write_str("the token makes more requests than it may"),
@@ -79,8 +120,58 @@ impl Access {
     /// # Errors
     /// [`TokensError`], with the token and what is wrong with it.
     pub fn open(path: &Path) -> Result<Arc<Self>, TokensError> {
-        let tokens = RwLock::new(Arc::new(Tokens::of_file(path, &text_in(path)?)?));
-        Ok(Arc::new(Self { path: path.to_owned(), tokens, generation: AtomicU64::new(0) }))
+        Self::open_with(path, None)
+    }
+
+    /// Reads a file of tokens, and one of the issuers of signed tokens.
+    ///
+    /// # Errors
+    /// As [`Access::open`].
+    pub fn open_with(path: &Path, issuers: Option<&Path>) -> Result<Arc<Self>, TokensError> {
+        let access = Self {
+            path: path.to_owned(),
+            tokens: RwLock::new(Arc::new(Tokens::of_file(path, &text_in(path)?)?)),
+            issuers_path: issuers.map(Path::to_owned),
+            signers: RwLock::default(),
+            generation: AtomicU64::new(0),
+        };
+        access.reload_issuers().map(|()| Arc::new(access))
+    }
+
+    /// Checks that a text is a valid file of issuers.
+    ///
+    /// # Errors
+    /// The reason, in words.
+    pub fn check_issuers(text: &str) -> Result<(), String> {
+        Issuers::parse(text).map(drop)
+    }
+
+    /// [`Access::reload`] for the file of issuers.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn reload_issuers(&self) -> Result<(), TokensError> {
+        let Some(path) = &self.issuers_path else { return Ok(()) };
+        let unchanged_in = |text: &str| self.signers.read().issuers.unchanged_in(text);
+        let (issuers, outcome) = match text_in(path) {
+            Ok(text) => match Issuers::parse(&text) {
+                Ok(issuers) => (issuers, Ok(())),
+                Err(reason) => (
+                    unchanged_in(&text),
+                    Err(TokensError::Content { path: path.display().to_string(), reason }),
+                ),
+            },
+            Err(error) if error.is_lack_of_resources() => return Err(error),
+            Err(error) => (Issuers::default(), Err(error)),
+        };
+        *self.signers.write() = Arc::new(Signers { issuers, ..Signers::default() });
+        self.generation.fetch_add(1, Ordering::Release);
+        outcome
+    }
+
+    /// The path of the file of issuers.
+    pub fn issuers_file(&self) -> Option<&Path> {
+        self.issuers_path.as_deref()
     }
 
     /// Checks that a text is a valid file of tokens.
@@ -127,41 +218,104 @@ impl Access {
         let generation = self.generation.load(Ordering::Acquire);
         let token = self.tokens.read().by_digest(&digest_of(secret))?;
         let fits = name.is_none_or(|name| name == token.name);
-        fits.then(|| Grant { access: self.clone(), token, generation })
+        fits.then(|| Grant { access: self.clone(), token: Shown::OfFile(token), generation })
+    }
+
+    /// Admits a client of HTTP by a token of the file, or by a signed one.
+    pub(crate) fn enter_as_bearer(self: &Arc<Self>, token: &str) -> Result<Grant, Refusal> {
+        let generation = self.generation.load(Ordering::Acquire);
+        match self.enter(None, token.as_bytes()) {
+            Some(grant) => Ok(grant),
+            None if seems_signed(token) => Ok(Grant {
+                access: self.clone(),
+                token: Shown::Signed(self.verify(token)?),
+                generation,
+            }),
+            None => Err(Refusal::Unknown),
+        }
+    }
+
+    fn verify(&self, token: &str) -> Result<Arc<Signed>, Refusal> {
+        let (signers, digest) = (self.signers.read().clone(), digest_of(token.as_bytes()));
+        if let Some(known) = signers.verified.lock().get(&digest) {
+            return Ok(known.clone());
+        }
+        let signed = Arc::new(Signed::verify(&signers.issuers, token)?);
+        let mut verified = signers.verified.lock();
+        if VERIFIED_MAX <= verified.len() {
+            verified.clear();
+        }
+        verified.insert(digest, signed.clone());
+        Ok(signed)
     }
 }
 
 impl Grant {
     /// The name of the token.
     pub(crate) fn name(&self) -> &str {
-        &self.token.name
+        match &self.token {
+            Shown::OfFile(token) => &token.name,
+            Shown::Signed(token) => &token.name,
+        }
+    }
+
+    /// True for a signed token.
+    pub(crate) fn is_signed(&self) -> bool {
+        matches!(self.token, Shown::Signed(_))
+    }
+
+    /// The bounds that the token sets for its scripts.
+    pub(crate) fn bounds(&self) -> Bounds {
+        match &self.token {
+            Shown::OfFile(_) => Bounds::default(),
+            Shown::Signed(token) => token.bounds,
+        }
     }
 
     /// Counts the request. Checks that the token is still in force and within its rate.
     pub(crate) fn request(&mut self, now_micros: u64) -> Result<(), Refusal> {
         let generation = self.access.generation.load(Ordering::Acquire);
         if generation != self.generation {
-            let known = self.access.tokens.read().by_digest(&self.token.digest);
-            self.token = known.ok_or(Refusal::Unknown)?;
+            self.token = match &self.token {
+                Shown::OfFile(token) => {
+                    let known = self.access.tokens.read().by_digest(&token.digest);
+                    Shown::OfFile(known.ok_or(Refusal::Unknown)?)
+                }
+                Shown::Signed(token) => Shown::Signed(self.access.verify(&token.text)?),
+            };
             self.generation = generation;
         }
-        self.token.count(now_micros).map_err(Refusal::Rate)
+        match &self.token {
+            Shown::OfFile(token) => token.count(now_micros).map_err(Refusal::Rate),
+            Shown::Signed(token) => token.count(now_micros),
+        }
     }
 
     /// Checks that the token has `scope`.
     pub(crate) fn may(&self, scope: Scope) -> Result<(), Refusal> {
-        match self.token.has(scope) {
-            true => Ok(()),
-            false => Err(Refusal::Scope(scope)),
+        match &self.token {
+            Shown::OfFile(token) if token.has(scope) => Ok(()),
+            Shown::OfFile(_) => Err(Refusal::Scope(scope)),
+            Shown::Signed(_) => Err(Refusal::Database),
         }
     }
 
     /// Checks that the token has `scope`, and covers this key.
     pub(crate) fn may_touch(&self, scope: Scope, key: &[u8]) -> Result<(), Refusal> {
         self.may(scope)?;
-        match self.token.covers(key) {
-            true => Ok(()),
-            false => Err(Refusal::Key),
+        match &self.token {
+            Shown::OfFile(token) if token.covers(key) => Ok(()),
+            _ => Err(Refusal::Key),
+        }
+    }
+
+    /// Checks that the token has `scope` for SQL on the database with exactly this id.
+    pub(crate) fn may_use(&self, scope: Scope, id: &[u8]) -> Result<(), Refusal> {
+        match &self.token {
+            Shown::OfFile(_) => self.may_touch(scope, id),
+            Shown::Signed(token) if token.database.as_bytes() != id => Err(Refusal::Database),
+            Shown::Signed(token) if !token.has(scope) => Err(Refusal::Scope(scope)),
+            Shown::Signed(_) => Ok(()),
         }
     }
 

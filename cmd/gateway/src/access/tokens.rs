@@ -96,7 +96,7 @@ struct Written {
 }
 
 /// Reads a field that is there. By itself, serde treats one without a value as missing.
-fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Value>, D::Error> {
+pub(super) fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(field).map(Some)
 }
 
@@ -156,12 +156,12 @@ pub(super) fn text_in(path: &Path) -> Result<String, TokensError> {
 }
 
 /// Unlike a Rust map, a [`Mapping`] refuses a name that occurs twice.
-fn mapping_of(text: &str) -> Result<Mapping, serde_yaml::Error> {
+pub(super) fn mapping_of(text: &str) -> Result<Mapping, serde_yaml::Error> {
     serde_yaml::from_str(&tako_types::without_pairs(text))
 }
 
 /// The entries that can be read in a text with errors. An entry begins with a line that is not indented.
-fn legible_entries(text: &str) -> Vec<(Value, Value)> {
+pub(super) fn legible_entries(text: &str) -> Vec<(Value, Value)> {
     if let Ok(all) = mapping_of(text) {
         return all.into_iter().collect();
     }
@@ -252,9 +252,7 @@ impl Written {
         if digest == digest_of(b"") {
             return Err("sha256: the token is empty; `tako token` makes one".to_owned());
         }
-        if name.is_empty() || !name.chars().all(|it| it.is_ascii_graphic() && it != ':') {
-            return Err("the name must be printable ASCII without spaces and colons".to_owned());
-        }
+        check_name(name)?;
         if self.scopes.is_empty() {
             return Err("scopes: name at least one of read, write, monitor and admin".to_owned());
         }
@@ -273,6 +271,13 @@ impl Written {
     }
 }
 
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    match !name.is_empty() && name.chars().all(|it| it.is_ascii_graphic() && it != ':') {
+        true => Ok(()),
+        false => Err("the name must be printable ASCII without spaces and colons".to_owned()),
+    }
+}
+
 /// The prefixes of a token's keys.
 fn prefixes(written: &Value) -> Result<Vec<Vec<u8>>, String> {
     let all = Option::<Vec<String>>::deserialize(written);
@@ -287,7 +292,7 @@ fn prefixes(written: &Value) -> Result<Vec<Vec<u8>>, String> {
 }
 
 /// The number of requests a second.
-fn requests(written: &Value) -> Result<u32, String> {
+pub(super) fn requests(written: &Value) -> Result<u32, String> {
     let number = match written {
         Value::Null => return Err("rate: the number is missing; leave it out for no limit".into()),
         Value::String(text) => text.trim().parse().ok(),

@@ -53,6 +53,7 @@ pub(crate) async fn authenticate(
 ) -> Response {
     if let Some(access) = &gateway.options.access {
         match counted_grant(&gateway, access, request.headers()) {
+            Ok(grant) if grant.is_signed() => return forbidden(&Refusal::Database).into_response(),
             Ok(grant) => request.extensions_mut().insert(grant),
             Err(denial) => return denial.into_response(),
         };
@@ -64,6 +65,12 @@ pub(crate) async fn authenticate(
 pub(crate) fn allowed(head: &Parts, scope: Scope, prefix: &str) -> Result<(), Problem> {
     let Some(grant) = head.extensions.get::<Grant>() else { return Ok(()) };
     grant.may_touch(scope, prefix.as_bytes()).map_err(|refusal| forbidden(&refusal))
+}
+
+/// Checks that the request's token, if it needs one, has `scope` for SQL on this database.
+pub(super) fn may_use(head: &Parts, scope: Scope, id: &str) -> Result<(), Problem> {
+    let Some(grant) = head.extensions.get::<Grant>() else { return Ok(()) };
+    grant.may_use(scope, id.as_bytes()).map_err(|refusal| forbidden(&refusal))
 }
 
 /// Checks that the request's token, if it needs one, has `scope` for any keys.
@@ -129,6 +136,9 @@ fn check(
         .iter()
         .find_map(|it| path.strip_prefix(it));
     match (path, key) {
+        // The route checks each database that the request names.
+        _ if grant.is_signed() && path.starts_with("/sql/") => Ok(()),
+        _ if grant.is_signed() => Err(Refusal::Database),
         // The route checks each item by itself.
         ("/batch", _) => Ok(()),
         ("/cluster" | "/metrics" | "/events", _) => grant.may(Scope::Monitor),
@@ -184,7 +194,7 @@ pub(super) fn grant_of(access: &Arc<Access>, headers: &HeaderMap) -> Result<Gran
     let said = said.to_str().unwrap_or_default();
     let (scheme, said) = said.split_once(' ').unwrap_or((said, ""));
     let grant = match scheme.to_ascii_lowercase().as_str() {
-        "bearer" => access.enter(None, said.trim().as_bytes()),
+        "bearer" => return Ok(access.enter_as_bearer(said.trim())?),
         "basic" => {
             let pair = BASE64_STANDARD.decode(said.trim()).unwrap_or_default();
             let pair = String::from_utf8(pair).unwrap_or_default();
@@ -207,8 +217,8 @@ fn unauthenticated(text: &str) -> Problem {
 pub(super) fn refused(refusal: &Refusal) -> Problem {
     let text = refusal.to_string();
     match refusal {
-        Refusal::Unknown => unauthenticated(&text),
-        Refusal::Scope(_) | Refusal::Key => forbidden(refusal),
+        Refusal::Unknown | Refusal::Invalid(_) => unauthenticated(&text),
+        Refusal::Scope(_) | Refusal::Key | Refusal::Database => forbidden(refusal),
         Refusal::Rate(wait) => Problem::new(StatusCode::TOO_MANY_REQUESTS, "too many requests")
             .detail(text)
             .header(header::RETRY_AFTER, HeaderValue::from(wait.as_secs() + 1)),

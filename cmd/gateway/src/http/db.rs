@@ -122,7 +122,7 @@ impl Database {
         let access = gateway.options.access.as_ref();
         let mut grant = access.map(|access| grant_of(access, &head.headers)).transpose()?;
         if let Some(grant) = &grant {
-            grant.may_touch(Scope::Read, self.id.as_str().as_bytes())?;
+            grant.may_use(Scope::Read, self.id.as_str().as_bytes())?;
         }
         let limit = (REQUEST_BYTES_MAX, "the longest request");
         let mut received = receive(gateway, &head.headers, body, limit).await?;
@@ -167,7 +167,7 @@ impl Database {
     fn admit(&self, grant: &mut Option<Grant>) -> Result<(), Failure> {
         let Some(grant) = grant else { return Ok(()) };
         grant.request(self.gateway.serving.clock().now_micros())?;
-        Ok(grant.may_touch(Scope::Read, self.id.as_str().as_bytes())?)
+        Ok(grant.may_use(Scope::Read, self.id.as_str().as_bytes())?)
     }
 
     async fn run(
@@ -179,7 +179,7 @@ impl Database {
     ) -> Result<PipelineResult, StreamError> {
         let Self { gateway, id, begins_immediate } = self;
         let may_write =
-            grant.is_none_or(|it| it.may_touch(Scope::Write, id.as_str().as_bytes()).is_ok());
+            grant.is_none_or(|it| it.may_use(Scope::Write, id.as_str().as_bytes()).is_ok());
         let token = grant.map(|grant| grant.name().to_owned());
         let pipeline = Pipeline {
             baton,
@@ -188,6 +188,7 @@ impl Database {
             may_write,
             begins_immediate: *begins_immediate,
             token,
+            bounds: grant.map(Grant::bounds).unwrap_or_default(),
         };
         // If no node wakes up, the request fails below with its reason.
         wake(&gateway.serving, gateway.deadline()).await;

@@ -19,12 +19,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream;
 use serde_json::{Value, json};
 use tako_node_core::replication::{List, Lister, RequestError};
-use tako_types::{NAMESPACE_VALUES, RecordStat, limits::KEY_BYTES_MAX};
+use tako_types::{
+    DELETED_SEGMENT_EXPIRY, NAMESPACE_SEGMENTS, NAMESPACE_VALUES, RecordStat, limits::KEY_BYTES_MAX,
+};
 
 use super::{
     access::refused,
     key::{Plus, decode, encode},
     problem::Problem,
+    sql::is_on,
     values::on_values,
 };
 use crate::{Gateway, access::Grant};
@@ -45,6 +48,8 @@ struct ListParameters {
     list: List,
     limit: usize,
     format: Format,
+    /// True for the deleted segments that have a history.
+    wants_deleted: bool,
 }
 
 /// Answers GET and HEAD with a listing. Other methods go to [`on_values`], which refuses the empty key.
@@ -66,8 +71,7 @@ pub(super) async fn list(
     head: &Parts,
     (namespace, name): (u8, &'static str),
 ) -> Result<Response, Problem> {
-    let ListParameters { mut list, limit, format } = query_of(head)?;
-    list.namespace = namespace;
+    let ListParameters { list, limit, format, wants_deleted } = query_of(head, namespace)?;
     if let Some(grant) = head.extensions.get::<Grant>()
         && let Err(refusal) = grant.may_list(&list.prefix)
     {
@@ -82,6 +86,7 @@ pub(super) async fn list(
         return Ok(headers.into_response());
     }
     let lister = gateway.serving.list(list);
+    let lister = if wants_deleted { lister.of_deleted_segments() } else { lister };
     let (stage, last) = (Stage::Begins, None);
     let mut rows = Rows { gateway, lister, name, left: limit, format, stage, last };
     // Errors before the first byte are reported by the HTTP status.
@@ -103,9 +108,14 @@ pub(super) async fn list(
     Ok((headers, Body::from_stream(whole)).into_response())
 }
 
-fn query_of(head: &Parts) -> Result<ListParameters, Problem> {
-    let list = List { namespace: NAMESPACE_VALUES, prefix: Bytes::new(), after: None };
-    let mut query = ListParameters { list, limit: LIMIT_DEFAULT, format: accepted(&head.headers) };
+fn query_of(head: &Parts, namespace: u8) -> Result<ListParameters, Problem> {
+    let list = List { namespace, prefix: Bytes::new(), after: None };
+    let mut query = ListParameters {
+        list,
+        limit: LIMIT_DEFAULT,
+        format: accepted(&head.headers),
+        wants_deleted: false,
+    };
     for pair in head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = decode(value.as_bytes(), Plus::Space)?;
@@ -116,6 +126,9 @@ fn query_of(head: &Parts) -> Result<ListParameters, Problem> {
                 return Err(Problem::invalid(text).limit(KEY_BYTES_MAX as u64));
             }
             "prefix" => query.list.prefix = value,
+            "deleted" if namespace == NAMESPACE_SEGMENTS => {
+                query.wants_deleted = is_on(name, text)?
+            }
             "after" => query.list.after = Some(value),
             "limit" => {
                 query.limit = text.parse().ok().filter(|limit| 0 < *limit).ok_or_else(|| {
@@ -249,7 +262,7 @@ fn row(key: &Bytes, stat: &RecordStat) -> Value {
         Ok(text) => row["key"] = text.into(),
         Err(_) => row["key_base64"] = BASE64_STANDARD.encode(key).into(),
     }
-    if stat.expires_at_micros != 0 {
+    if ![0, DELETED_SEGMENT_EXPIRY].contains(&stat.expires_at_micros) {
         row["expires_at"] = stat.expires_at_micros.into();
     }
     row

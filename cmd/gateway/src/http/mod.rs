@@ -10,6 +10,7 @@ mod events;
 mod files;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod history;
 mod import;
 mod key;
 mod lag;

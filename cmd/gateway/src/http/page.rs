@@ -31,7 +31,7 @@ const PAGE: Asset = Asset {
 };
 
 /// Files that the page loads, by their names below `/page/`.
-const PARTS: [Asset; 10] = [
+const PARTS: [Asset; 12] = [
     Asset {
         name: "status.css",
         content_type: "text/css; charset=utf-8",
@@ -42,6 +42,8 @@ const PARTS: [Asset; 10] = [
     script("process.js", include_str!("page/process.js")),
     script("events.js", include_str!("page/events.js")),
     script("segments.js", include_str!("page/segments.js")),
+    script("browse.js", include_str!("page/browse.js")),
+    script("data.js", include_str!("page/data.js")),
     script("dom.js", include_str!("page/dom.js")),
     script("metrics.js", include_str!("page/metrics.js")),
     script("chart.js", include_str!("page/chart.js")),

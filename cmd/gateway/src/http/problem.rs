@@ -13,14 +13,15 @@ pub(crate) struct Problem {
     status: StatusCode,
     title: &'static str,
     detail: String,
-    limit: Option<u64>,
+    /// A further field, for programs.
+    field: Option<Box<(&'static str, serde_json::Value)>>,
     /// A header that tells the client what to do.
     advice: Option<Box<(HeaderName, HeaderValue)>>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, title: &'static str) -> Self {
-        Self { status, title, detail: String::new(), limit: None, advice: None }
+        Self { status, title, detail: String::new(), field: None, advice: None }
     }
 
     pub(crate) fn detail(mut self, detail: impl Into<String>) -> Self {
@@ -29,8 +30,12 @@ impl Problem {
     }
 
     /// Adds the field `limit_bytes`, for programs.
-    pub(crate) fn limit(mut self, bytes: u64) -> Self {
-        self.limit = Some(bytes);
+    pub(crate) fn limit(self, bytes: u64) -> Self {
+        self.field("limit_bytes", bytes)
+    }
+
+    pub(crate) fn field(mut self, name: &'static str, value: impl Into<serde_json::Value>) -> Self {
+        self.field = Some(Box::new((name, value.into())));
         self
     }
 
@@ -83,14 +88,14 @@ impl From<RequestError> for Problem {
 }
 
 impl IntoResponse for Problem {
-    fn into_response(self) -> Response {
+    fn into_response(mut self) -> Response {
         let mut body = serde_json::json!({
             "title": self.title,
             "status": self.status.as_u16(),
             "detail": self.detail,
         });
-        if let Some(limit) = self.limit {
-            body["limit_bytes"] = limit.into();
+        if let Some(field) = self.field.take() {
+            body[field.0] = field.1;
         }
         let (status, mut headers, _) = self.into_parts();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));

@@ -15,7 +15,7 @@ use axum::{
 use futures::stream;
 use serde_json::json;
 use tako_flatbuf::Condition;
-use tako_segments::{ScriptError, SegmentError, SegmentId, SqliteFile};
+use tako_segments::{ScriptError, SegmentError, SegmentId, SqliteFile, format_time};
 use tako_types::{
     NAMESPACE_SEGMENTS,
     limits::{SEGMENT_BYTES_MAX, SEGMENT_ID_BYTES_MAX},
@@ -25,12 +25,13 @@ use tokio::task::spawn_blocking;
 use super::{
     access::allowed,
     body::{announced_length, receive, receive_file},
+    history::{self, moment_of},
     import::import,
     key::{Plus, decode},
     listing::list,
     outgoing::counting,
     problem::Problem,
-    sql::text_of,
+    sql::{is_on, text_of},
     values::{ValueQuery, condition_of, copies_for, part_answer, value_answer, version_headers},
 };
 use crate::{Gateway, access::Scope};
@@ -56,11 +57,14 @@ pub(super) async fn on_segments(
         Method::GET if is_listing && option(&head, "overview").is_some() => {
             overview(&gateway, &head).await
         }
+        Method::POST if is_listing && option(&head, "expire").is_some() => {
+            Box::pin(expire(&gateway, &head)).await
+        }
         Method::POST => Box::pin(manage(&gateway, &head, body)).await,
         Method::GET | Method::HEAD if is_listing => {
             list(gateway, &head, (NAMESPACE_SEGMENTS, "segments")).await
         }
-        Method::GET | Method::HEAD => download(&gateway, &head).await,
+        Method::GET | Method::HEAD => Box::pin(download(&gateway, &head)).await,
         Method::PUT => Box::pin(upload(&gateway, &head, body)).await,
         Method::DELETE => Box::pin(delete(&gateway, &head)).await,
         _ => Err(Problem::method("GET, HEAD, PUT, POST, DELETE")),
@@ -123,11 +127,23 @@ async fn overview(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> 
     Ok(Json(json!(gateway.segments().overview(&gateway.serving, &prefix).await)).into_response())
 }
 
-/// Imports a file into a segment. Or promotes or releases it, as Trough's manager does.
+async fn expire(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
+    allowed(head, Scope::Write, "")?;
+    let count = gateway.segments().expire_all(&gateway.serving).await?;
+    Ok(Json(json!({ "segments": count })).into_response())
+}
+
+/// Imports a file into a segment, restores it or marks it. Or promotes or releases it, as Trough's manager does.
 async fn manage(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Problem> {
     let id = id_of(gateway, head, SEGMENTS)?;
     let (segments, client) = (gateway.segments(), &gateway.serving);
-    if option(head, "import").is_some() {
+    if option(head, "restore").is_some() {
+        history::restore(gateway, head, &id).await
+    } else if option(head, "mark").is_some() {
+        history::mark(gateway, head, &id).await
+    } else if option(head, "at").is_some() {
+        Err(Problem::invalid("the past cannot be changed; add ?restore to make it the present"))
+    } else if option(head, "import").is_some() {
         import(gateway, head, &id, body).await
     } else if option(head, "promote").is_some() {
         Ok(Json(json!({ "remote_path": segments.export(client, &id).await? })).into_response())
@@ -135,13 +151,19 @@ async fn manage(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response,
         segments.set_provisioned(client, &id, false).await?;
         Ok(StatusCode::NO_CONTENT.into_response())
     } else {
-        Err(Problem::invalid("add ?import=TABLE, ?promote or ?release; scripts go to /sql/<id>"))
+        Err(Problem::invalid(
+            "add ?import=TABLE, ?restore&at=TIME, ?mark=NAME, ?promote or ?release; scripts go to /sql/<id>",
+        ))
     }
 }
 
 async fn download(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
     let id = id_of(gateway, head, SEGMENTS)?;
-    let (version, file) = gateway.segments().download(&gateway.serving, &id).await?;
+    if option(head, "history").is_some() {
+        return history::list(gateway, head, &id).await;
+    }
+    let at = moment_of(gateway, head, "at")?;
+    let (version, file) = gateway.segments().download(&gateway.serving, &id, at.as_ref()).await?;
     let mut headers = version_headers(version);
     headers.insert(header::CONTENT_TYPE, SQLITE_TYPE);
     Ok(match file.in_memory() {
@@ -170,6 +192,12 @@ fn file_body(file: SqliteFile, range: Range<u64>) -> Body {
 
 async fn upload(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Problem> {
     let id = id_of(gateway, head, SEGMENTS)?;
+    if option(head, "from").is_some() {
+        return history::branch(gateway, head, &id, body).await;
+    } else if ["at", "restore", "mark"].iter().any(|name| option(head, name).is_some()) {
+        // Otherwise the empty body would replace the database.
+        return Err(Problem::invalid("a branch needs ?from=ID; a restore and a mark need POST"));
+    }
     let condition = condition_of(&head.headers, &ValueQuery::default())?;
     let condition = condition.unwrap_or(Condition::NoneOf(Vec::new()));
     let whose = "the longest segment";
@@ -192,7 +220,16 @@ async fn upload(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response,
 
 async fn delete(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
     let id = id_of(gateway, head, SEGMENTS)?;
-    let version = gateway.segments().delete(&gateway.serving, &id).await?;
+    if ["at", "mark", "history"].iter().any(|name| option(head, name).is_some()) {
+        return Err(Problem::invalid(
+            "DELETE removes the segment; with ?purge also its history and marks",
+        ));
+    }
+    let (segments, client) = (gateway.segments(), &gateway.serving);
+    let version = match option(head, "purge").map(|it| is_on("purge", it)).transpose()? {
+        Some(true) => segments.purge(client, &id).await?,
+        _ => segments.delete(client, &id).await?,
+    };
     Ok((StatusCode::NO_CONTENT, version_headers(version)).into_response())
 }
 
@@ -208,7 +245,15 @@ impl From<SegmentError> for Problem {
             SegmentError::In(_, cause) => {
                 return Self::from(*cause.clone()).detail(error.to_string());
             }
-            SegmentError::NotFound | SegmentError::NoMatch => (StatusCode::NOT_FOUND, "not found"),
+            SegmentError::NotFound
+            | SegmentError::NoMatch
+            | SegmentError::NotCreated
+            | SegmentError::NotThen
+            | SegmentError::NoMark(_) => (StatusCode::NOT_FOUND, "not found"),
+            SegmentError::TooEarly { earliest_micros } => {
+                let problem = Self::new(StatusCode::GONE, "gone").detail(error.to_string());
+                return problem.field("earliest", format_time(*earliest_micros));
+            }
             SegmentError::Exists => {
                 (StatusCode::PRECONDITION_FAILED, "the condition does not hold")
             }

@@ -13,13 +13,14 @@ use axum::{
 use futures::stream::{self, StreamExt as _};
 use serde_json::json;
 use tako_segments::{
-    Answer, Format, ManyQuery, Rows, Script, SegmentId, Selection, Value, literal_prefix,
-    request_bytes,
+    Answer, Format, ManyQuery, Moment, Rows, Script, ScriptError, SegmentError, SegmentId,
+    Selection, Value, literal_prefix, request_bytes,
 };
 
 use super::{
-    access::allowed,
+    access::may_use,
     body::receive,
+    history::moment_of,
     key::{Plus, decode},
     outgoing::counting,
     problem::Problem,
@@ -58,10 +59,12 @@ pub(super) async fn on_sql(
 
 async fn run(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Problem> {
     let mut query = query_of(head)?;
+    query.at = moment_of(gateway, head, "at")?;
     let id = match head.uri.path() == SQL {
         true => None,
         false => Some(id_of(gateway, head, SQL)?),
     };
+    id.iter().try_for_each(|id| may_use(head, Scope::Read, id.as_str()))?;
     // The body keeps its share of the memory budget until the script is answered.
     let mut body_held = None;
     if head.method == Method::POST {
@@ -101,12 +104,20 @@ async fn run_on_one(
         ));
     }
     let script = Script { key: idempotency_key(&head.headers)?, ..query.script(head)? };
-    let may_write = allowed(head, Scope::Write, id.as_str());
+    let may_write = may_use(head, Scope::Write, id.as_str());
     let (segments, client) = (gateway.segments(), &gateway.serving);
-    if let Some(schema) = query.schema.filter(|_| may_write.is_ok() && !script.is_read_only) {
+    let may_create = may_write.is_ok() && !script.is_read_only && !script.bounds.must_exist;
+    if let Some(schema) = query.schema.filter(|_| may_create) {
         segments.create(client, id, &schema).await?;
     }
-    Ok(segments.run(client, id, script, may_write.is_ok()).await?)
+    let is_past = script.at.is_some();
+    match segments.run(client, id, script, may_write.is_ok()).await {
+        Err(error @ SegmentError::Script(ScriptError::Writes)) if is_past => Err(Problem::from(
+            error,
+        )
+        .detail("the script writes, but the past can only be read; restore it, or make a branch")),
+        ran => Ok(ran?),
+    }
 }
 
 async fn run_on_many(
@@ -123,7 +134,7 @@ async fn run_on_many(
     let selection = match (query.segments, query.pattern, query.prefix) {
         (Some(ids), None, None) => {
             let id = |id: &String| {
-                allowed(head, Scope::Read, id)?;
+                may_use(head, Scope::Read, id)?;
                 Ok(SegmentId::new(id.as_bytes())?)
             };
             Selection::Named(ids.iter().map(id).collect::<Result<_, Problem>>()?)
@@ -193,6 +204,8 @@ struct SqlQuery {
     segments: Option<BTreeSet<String>>,
     reduce: Option<String>,
     is_strict: bool,
+    at: Option<Moment>,
+    must_exist: bool,
 }
 
 impl SqlQuery {
@@ -203,13 +216,18 @@ impl SqlQuery {
 
     fn script(&mut self, head: &Parts) -> Result<Script, Problem> {
         let missing = "there is no script: POST it, or add ?sql=SELECT… to the address";
+        let grant = head.extensions.get::<Grant>();
+        let mut bounds = grant.map(Grant::bounds).unwrap_or_default();
+        bounds.must_exist |= self.must_exist;
         Ok(Script {
             sql: self.sql.take().ok_or_else(|| Problem::invalid(missing))?,
             params: self.params.take(),
-            is_read_only: self.is_read_only,
+            is_read_only: self.is_read_only || self.at.is_some(),
+            at: self.at.take(),
+            bounds,
             format: self.format,
             ignores_foreign_keys: self.ignores_foreign_keys,
-            token: head.extensions.get::<Grant>().map(|grant| grant.name().to_owned()),
+            token: grant.map(|grant| grant.name().to_owned()),
             time_millis: self
                 .timeout
                 .map_or(SCRIPT_MILLIS, |time| SCRIPT_MILLIS.min(time.as_millis() as u64)),
@@ -235,6 +253,9 @@ fn query_of(head: &Parts) -> Result<SqlQuery, Problem> {
             "sql" => query.sql = Some(value.to_owned()),
             "read" => query.is_read_only = true,
             "schema" => query.schema = Some(value.to_owned()),
+            "create" => query.must_exist = !is_on(name, value)?,
+            // The caller reads it, by its clock.
+            "at" => {}
             "match" => query.pattern = Some(value.to_owned()),
             "prefix" => query.prefix = Some(value.to_owned()),
             "reduce" => query.reduce = Some(value.to_owned()),
@@ -265,7 +286,7 @@ fn query_of(head: &Parts) -> Result<SqlQuery, Problem> {
             }
             _ => {
                 let text = format!(
-                    "{name} is unknown; use sql, format, read, timeout, schema, foreign_keys, match, prefix, reduce or strict"
+                    "{name} is unknown; use sql, format, read, timeout, at, schema, create, foreign_keys, match, prefix, reduce or strict"
                 );
                 return Err(Problem::invalid(text));
             }
@@ -274,7 +295,7 @@ fn query_of(head: &Parts) -> Result<SqlQuery, Problem> {
     Ok(query)
 }
 
-fn is_on(name: &str, value: &str) -> Result<bool, Problem> {
+pub(super) fn is_on(name: &str, value: &str) -> Result<bool, Problem> {
     match value.to_ascii_lowercase().as_str() {
         "" | "on" | "1" | "true" => Ok(true),
         "off" | "0" | "false" => Ok(false),

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use tako_flatbuf::{MemoryNetwork, Network, TcpNetwork};
+use tako_flatbuf::{MemoryNetwork, Network, ScrubOrder, TcpNetwork};
 use tako_gateway::{Gateway, GatewayOptions, TroughListeners};
 use tako_journal::{Blocking, FsDisk};
 use tako_node_core::{
@@ -21,7 +21,7 @@ use tako_node_core::{
 };
 use tako_segments::{Launch, SegmentOptions, Segments, Sizes};
 use tako_snapshot::{Store, Upkeep};
-use tako_types::{Clock, NodeId, SystemClock, limits::HEALING_INTERVAL_MIN};
+use tako_types::{Clock, NodeId, PartitionId, SystemClock, limits::HEALING_INTERVAL_MIN};
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -153,6 +153,34 @@ impl Place {
         self.nodes.push(node);
     }
 
+    /// Lets time pass on all nodes, in steps that are too small to count as jumps of the clock.
+    pub fn pass(&self, seconds: u64) {
+        for step in (0..seconds).step_by(50).map(|done| (seconds - done).min(50)) {
+            self.clock.offset_micros.fetch_add(step as i64 * 1_000_000, Ordering::SeqCst);
+            for node in &self.nodes {
+                let _ = node.serving.replica_client().passed_micros(self.clock.now_micros());
+            }
+        }
+    }
+
+    /// Lets the first node read all four partitions, once they have a step.
+    pub async fn scrub(&self) {
+        let (node, partitions) = (&self.nodes[0], (0..4).map(PartitionId).collect());
+        let order = ScrubOrder { start: true, partitions, ..ScrubOrder::default() };
+        let begun = node.serving.clock().now_micros();
+        eventually("all partitions have a step", async || {
+            (0..4).all(|p| node.replica.engine().partition_status(PartitionId(p)).uncovered == 0)
+        })
+        .await;
+        node.healer.on_order(&order).expect("a scrub");
+        eventually("all partitions are read", async || {
+            let report = node.healer.report();
+            let ended = report.partitions.iter().filter(|it| begun < it.ended_micros).count();
+            ended == 4 && report.waiting.is_empty()
+        })
+        .await;
+    }
+
     /// Cuts the network between one node and others.
     pub fn cut(&self, one: &str, others: &[&str]) {
         for other in others {
@@ -204,6 +232,7 @@ fn segments() -> Arc<Segments> {
         // Longer than any read, as in a real cluster.
         dropped_micros: 2_000_000,
         dropped_parts: 4,
+        listed_points: 3,
         orphan_micros: 3_600_000_000,
     };
     Segments::new(Some(SegmentOptions { launch: Launch::Here, processes: 2, sizes }))
@@ -234,7 +263,10 @@ async fn start_node(
         healing_interval_min: HEALING_INTERVAL_MIN,
         segments: Some(segments.service()),
     };
-    Node::start(options, CancellationToken::new()).await.expect("a node starts")
+    let node = Node::start(options, CancellationToken::new()).await.expect("a node starts");
+    let (segments, serving) = (segments.clone(), node.serving.clone());
+    tokio::spawn(async move { segments.tend_history(&serving).await });
+    node
 }
 
 /// A client's connection.

@@ -60,6 +60,12 @@ pub(crate) struct CoordinatorsArgs {
     pub(crate) ask: AskArgs,
 }
 
+impl CoordinatorsArgs {
+    pub(crate) fn new(named: ToAskArgs, ask: AskArgs) -> Self {
+        Self { named, take_over: false, ask }
+    }
+}
+
 /// Arguments of a command that asks the coordinators and prints an answer.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArgs {
@@ -121,7 +127,7 @@ impl Coordinators {
     /// The same for a process of the cluster.
     pub(crate) fn at(coordinator: Vec<String>, tls: &TlsArgs) -> Result<Self, Failure> {
         let ask = AskArgs { tls: tls.clone(), token_file: None };
-        Self::new(&CoordinatorsArgs { named: ToAskArgs { coordinator }, take_over: false, ask })
+        Self::new(&CoordinatorsArgs::new(ToAskArgs { coordinator }, ask))
     }
 
     /// Returns a client of the nodes.

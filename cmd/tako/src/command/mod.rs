@@ -15,6 +15,7 @@ pub(crate) mod proxy;
 mod reference;
 #[cfg(test)]
 mod scenes;
+pub(crate) mod schema;
 pub(crate) mod sql;
 pub(crate) mod tls;
 pub(crate) mod token;

@@ -208,6 +208,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
             () = shutdown.cancelled() => {}
             () = claim::carry_out(ordered_weights, &member, &id, &args.process.tls) => {}
             () = segments.tend_files(&node.serving) => {}
+            () = segments.tend_history(&node.serving) => {}
         }
         // A node that drains runs no SQL, so open transactions must end first.
         segments.finish_transactions().await;

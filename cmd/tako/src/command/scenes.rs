@@ -56,6 +56,7 @@ pub(super) fn standings(nodes: &[&str], uncovered: u64) -> Standings {
         more: false,
         disk_fault: None,
         store_fault: None,
+        generation: 0,
     };
     nodes.iter().map(|id| (NodeId::new(id), standing.clone())).collect()
 }

@@ -1,7 +1,13 @@
-//! `tako token`: creates a token for a client, and its entry for the file of tokens.
+//! `tako token`: creates a token for a client, and its entry for the file of tokens. `token/signed.rs` makes signed
+//! tokens and their keys.
+
+mod signed;
 
 use std::{
-    fs::OpenOptions, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::PathBuf,
+    fs::OpenOptions,
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
     process::ExitCode,
 };
 
@@ -10,6 +16,7 @@ use clap::{Args, ValueEnum};
 use tako_gateway::{Access, digest_of};
 use tako_types::text_of;
 
+use self::signed::SignedArgs;
 use super::output::print;
 use crate::failure::Failure;
 
@@ -23,18 +30,23 @@ Examples:
   tako token shop --scope read --scope write --prefix cart/ --file tokens.yaml
   tako token prometheus --scope monitor --file tokens.yaml
   tako token operator --scope admin --file tokens.yaml > ~/.tako-token
+  tako token app --new-key app.pem --prefix shop/ --file issuers.yaml
+  tako token app --key app.pem --database shop/42 --scope read --scope write --quota 100MiB
 
 The command prints the token once and does not store it; the file only gets its SHA-256. Processes that
 were started with --tokens FILE accept the token after some seconds.
 
 Scopes: read and write allow access to values; monitor allows /cluster, /metrics, /events and stats;
-admin allows everything. memcached clients log in with NAME as the user and the token as the password.")]
+admin allows everything. memcached clients log in with NAME as the user and the token as the password.
+
+A signed token opens one database and is in no file. The application NAME signs it with its key, here or
+with any library for JWT. Processes accept it if they were started with --issuers FILE.")]
 pub(crate) struct TokenArgs {
-    /// Name of the token in logs, and user name for memcached
+    /// Name of the token in logs, and user name for memcached; with a key, name of the issuer
     #[arg(value_name = "NAME")]
     name: String,
     /// Scope of the token; repeat it for several
-    #[arg(long, value_enum, required = true)]
+    #[arg(long, value_enum, required_unless_present = "new_key")]
     scope: Vec<ScopeArg>,
     /// Allow only keys with this prefix; repeat it for several
     #[arg(long, value_name = "PREFIX")]
@@ -42,9 +54,11 @@ pub(crate) struct TokenArgs {
     /// Allow at most N requests per second at each process
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// File of tokens to add the entry to; it is created if it is missing [default: print the entry]
+    /// File of tokens or of issuers to add the entry to; it is created if it is missing [default: print the entry]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    signed: SignedArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -56,13 +70,25 @@ enum ScopeArg {
 }
 
 pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
+    if let Some(done) = signed::run(args) {
+        return done.map(|()| ExitCode::SUCCESS);
+    }
     let token = BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>());
     let entry = entry(args, &token);
     Access::check(&entry).map_err(Failure::invalid)?;
-    let Some(path) = &args.file else {
-        print(&format!("{token}\n\n{entry}"))?;
-        return Ok(ExitCode::SUCCESS);
-    };
+    match &args.file {
+        Some(path) => add_entry(path, &entry, Access::check).and_then(|()| print(&token))?,
+        None => print(&format!("{token}\n\n{entry}"))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Adds an entry to a file, if `check` accepts the result.
+fn add_entry(
+    path: &Path,
+    entry: &str,
+    check: fn(&str) -> Result<(), String>,
+) -> Result<(), Failure> {
     let shown = path.display();
     let before = match std::fs::read(path).and_then(text_of) {
         Ok(text) => text,
@@ -71,7 +97,7 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
     };
     let end = if before.is_empty() || before.ends_with('\n') { "" } else { "\n" };
     // The whole file is checked before the change, because the name may exist already.
-    Access::check(&format!("{before}{end}{entry}"))
+    check(&format!("{before}{end}{entry}"))
         .map_err(|error| Failure::invalid(format!("{shown}: {error}")))?;
     let mut options = OpenOptions::new();
     let mut file = options
@@ -81,9 +107,7 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
         .open(path)
         .map_err(|error| Failure::unavailable(format!("{shown}: {error}")))?;
     file.write_all(format!("{end}{entry}").as_bytes())
-        .map_err(|error| Failure::unavailable(format!("{shown}: {error}")))?;
-    print(&token)?;
-    Ok(ExitCode::SUCCESS)
+        .map_err(|error| Failure::unavailable(format!("{shown}: {error}")))
 }
 
 /// Returns the token's entry in the file.

@@ -13,6 +13,7 @@ mod configuration;
 mod crash;
 mod ctl;
 mod files;
+mod history;
 mod import;
 mod launcher;
 mod manual;
@@ -25,6 +26,7 @@ mod s3;
 #[path = "../../../../snapshot/tests/s3_server/mod.rs"]
 #[allow(unreachable_pub, reason = "shared with another package's tests by path")]
 mod s3_server;
+mod schema;
 mod scrub;
 mod secure;
 mod serve;

@@ -12,7 +12,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::{Cluster, free_port, http, tako, wait_for};
+use crate::support::{Cluster, free_port, http, http_with, tako, wait_for};
 
 /// Certificates and tokens, with commands that use them.
 struct Secrets {
@@ -266,4 +266,38 @@ fn secrets_that_cannot_be_used_and_ports_without_are_refused_with_the_reason() {
     assert_eq!(made.status.code(), Some(4), "it is written over: {made:?}");
     let twice = tako(&["token", "root", "--scope", "read", "--file", &tokens]);
     assert_eq!(twice.status.code(), Some(2), "a name twice: {twice:?}");
+}
+
+#[test]
+fn a_new_issuer_signs_tokens_that_a_running_cluster_accepts() {
+    let secrets = Secrets::new();
+    let [tokens, issuers, key] =
+        ["tokens.yaml", "issuers.yaml", "app.pem"].map(|it| secrets.path(it));
+    fs::write(&issuers, "").expect("written");
+    let mut cluster = Cluster::new(1);
+    cluster.arguments = ["--tokens", &tokens, "--issuers", &issuers].map(String::from).to_vec();
+    cluster.start();
+    let new_key = ["token", "app", "--new-key", &key, "--prefix", "shop/", "--file", &issuers];
+    must(&new_key);
+    assert_eq!(tako(&new_key).status.code(), Some(2), "no key is overwritten");
+    let sign = [
+        "token",
+        "app",
+        "--key",
+        &key,
+        "--database",
+        "shop/1",
+        "--scope",
+        "write",
+        "--quota",
+        "20KiB",
+    ];
+    let header = format!("authorization: Bearer {}\r\n", must(&sign).trim());
+    let sql = |id: &str, script: &str| {
+        let path = format!("/sql/{id}");
+        http_with("POST", cluster.proxy, &path, &header, script.as_bytes()).expect("an answer").0
+    };
+    wait_for("the new issuer", || (sql("shop/1", "CREATE TABLE t (x)") == 200).then_some(()));
+    assert_eq!(sql("shop/1", "INSERT INTO t VALUES (zeroblob(30000))"), 413);
+    assert_eq!(sql("shop/10", "CREATE TABLE t (x)"), 403);
 }

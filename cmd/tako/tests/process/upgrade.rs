@@ -136,6 +136,23 @@ fn last_release() -> Option<PathBuf> {
     Some(program)
 }
 
+/// In an upgraded cluster. Afterwards the old release must be able to serve it again.
+fn use_history_and_give_it_up(cluster: &Cluster, old: &Path) {
+    let status = |method, path| http(method, cluster.proxy, path, b"").expect("an answer").0;
+    assert_eq!(status("GET", "/segments/ledger?history"), 400, "nothing changes unasked");
+    cluster.must_order(&["ctl", "activate"]);
+    wait_for("a mark", || (status("POST", "/segments/ledger?mark=whole") == 200).then_some(()));
+    sql(cluster.proxy, "ledger", Some("mistake"), "DELETE FROM rounds");
+    assert_eq!(status("POST", "/segments/ledger?restore&at=whole"), 200);
+    assert_eq!(status("PUT", "/segments/gone?from=ledger"), 201);
+    assert_eq!(status("DELETE", "/segments/gone"), 204);
+    // This command reads the configuration with the code of the old release's Rust client.
+    let coordinator = format!("127.0.0.1:{}", cluster.coordinator);
+    let done = Command::new(old).args(["ctl", "get", "while-0", "-c", &coordinator]).output();
+    assert_eq!(done.expect("it runs").stdout, b"p1");
+    cluster.must_order(&["ctl", "deactivate"]);
+}
+
 #[test]
 fn a_cluster_rolls_from_the_last_release_to_this_one_and_back() {
     let Some(old) = last_release() else { return };
@@ -171,6 +188,10 @@ fn a_cluster_rolls_from_the_last_release_to_this_one_and_back() {
         let insert = format!("INSERT INTO rounds VALUES ({round}, hex(randomblob(20000)))");
         sql(port, "ledger", Some(&format!("round {round}")), &insert);
 
+        if round == order.len() - 1 {
+            let (code, said) = cluster.order(&["ctl", "activate"]);
+            assert!(code == Some(4) && said.contains("does not answer"), "{said}");
+        }
         cluster.program.clone_from(program);
         match role {
             "join" => drop(cluster.join(id)),
@@ -187,6 +208,12 @@ fn a_cluster_rolls_from_the_last_release_to_this_one_and_back() {
             );
             let all = sql(port, "ledger", None, "SELECT count(*), min(length(filler)) FROM rounds");
             assert_eq!(all, Some(json!([[round + 1, 40_000]])));
+        }
+        if round == order.len() - 2 {
+            let (code, said) = cluster.order(&["ctl", "activate"]);
+            assert!(code == Some(4) && said.contains("runs an earlier release"), "{said}");
+        } else if round == order.len() - 1 {
+            use_history_and_give_it_up(&cluster, &old);
         }
     }
     assert_eq!(sql(cluster.proxy, "ledger", None, "PRAGMA integrity_check"), Some(json!([["ok"]])));

@@ -5121,6 +5121,7 @@ impl<'a> StandingAnswer<'a> {
   pub const VT_CLUSTER: ::flatbuffers::VOffsetT = 36;
   pub const VT_DISK_FAULT: ::flatbuffers::VOffsetT = 38;
   pub const VT_STORE_FAULT: ::flatbuffers::VOffsetT = 40;
+  pub const VT_GENERATION: ::flatbuffers::VOffsetT = 42;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5149,6 +5150,7 @@ impl<'a> StandingAnswer<'a> {
     if let Some(x) = args.last_lsns { builder.add_last_lsns(x); }
     if let Some(x) = args.adopted_lsns { builder.add_adopted_lsns(x); }
     if let Some(x) = args.partitions { builder.add_partitions(x); }
+    builder.add_generation(args.generation);
     builder.add_more(args.more);
     builder.add_state(args.state);
     builder.finish()
@@ -5288,6 +5290,13 @@ impl<'a> StandingAnswer<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(StandingAnswer::VT_STORE_FAULT, None)}
   }
+  #[inline]
+  pub fn generation(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(StandingAnswer::VT_GENERATION, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for StandingAnswer<'_> {
@@ -5315,6 +5324,7 @@ impl ::flatbuffers::Verifiable for StandingAnswer<'_> {
      .visit_field::<Id128>("cluster", Self::VT_CLUSTER, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("disk_fault", Self::VT_DISK_FAULT, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("store_fault", Self::VT_STORE_FAULT, false)?
+     .visit_field::<u8>("generation", Self::VT_GENERATION, false)?
      .finish();
     Ok(())
   }
@@ -5339,6 +5349,7 @@ pub struct StandingAnswerArgs<'a> {
     pub cluster: Option<&'a Id128>,
     pub disk_fault: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub store_fault: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub generation: u8,
 }
 impl<'a> Default for StandingAnswerArgs<'a> {
   #[inline]
@@ -5363,6 +5374,7 @@ impl<'a> Default for StandingAnswerArgs<'a> {
       cluster: None,
       disk_fault: None,
       store_fault: None,
+      generation: 0,
     }
   }
 }
@@ -5449,6 +5461,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> StandingAnswerBuilder<'a, 'b,
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(StandingAnswer::VT_STORE_FAULT, store_fault);
   }
   #[inline]
+  pub fn add_generation(&mut self, generation: u8) {
+    self.fbb_.push_slot::<u8>(StandingAnswer::VT_GENERATION, generation, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> StandingAnswerBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     StandingAnswerBuilder {
@@ -5496,6 +5512,7 @@ impl ::core::fmt::Debug for StandingAnswer<'_> {
       ds.field("cluster", &self.cluster());
       ds.field("disk_fault", &self.disk_fault());
       ds.field("store_fault", &self.store_fault());
+      ds.field("generation", &self.generation());
       ds.finish()
   }
 }

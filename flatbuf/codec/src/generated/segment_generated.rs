@@ -36,6 +36,7 @@ impl<'a> SegmentTable<'a> {
   pub const VT_PART_IS_INDEX: ::flatbuffers::VOffsetT = 34;
   pub const VT_DROPPED_IS_INDEX: ::flatbuffers::VOffsetT = 36;
   pub const VT_FILE: ::flatbuffers::VOffsetT = 38;
+  pub const VT_HISTORY: ::flatbuffers::VOffsetT = 40;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -48,6 +49,7 @@ impl<'a> SegmentTable<'a> {
   ) -> ::flatbuffers::WIPOffset<SegmentTable<'bldr>> {
     let mut builder = SegmentTableBuilder::new(_fbb);
     builder.add_life(args.life);
+    if let Some(x) = args.history { builder.add_history(x); }
     if let Some(x) = args.file { builder.add_file(x); }
     if let Some(x) = args.dropped_is_index { builder.add_dropped_is_index(x); }
     if let Some(x) = args.part_is_index { builder.add_part_is_index(x); }
@@ -187,6 +189,13 @@ impl<'a> SegmentTable<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<FileTable>>(SegmentTable::VT_FILE, None)}
   }
+  #[inline]
+  pub fn history(&self) -> Option<HistoryTable<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<HistoryTable>>(SegmentTable::VT_HISTORY, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for SegmentTable<'_> {
@@ -212,6 +221,7 @@ impl ::flatbuffers::Verifiable for SegmentTable<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, bool>>>("part_is_index", Self::VT_PART_IS_INDEX, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, bool>>>("dropped_is_index", Self::VT_DROPPED_IS_INDEX, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<FileTable>>("file", Self::VT_FILE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<HistoryTable>>("history", Self::VT_HISTORY, false)?
      .finish();
     Ok(())
   }
@@ -234,6 +244,7 @@ pub struct SegmentTableArgs<'a> {
     pub part_is_index: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, bool>>>,
     pub dropped_is_index: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, bool>>>,
     pub file: Option<::flatbuffers::WIPOffset<FileTable<'a>>>,
+    pub history: Option<::flatbuffers::WIPOffset<HistoryTable<'a>>>,
 }
 impl<'a> Default for SegmentTableArgs<'a> {
   #[inline]
@@ -256,6 +267,7 @@ impl<'a> Default for SegmentTableArgs<'a> {
       part_is_index: None,
       dropped_is_index: None,
       file: None,
+      history: None,
     }
   }
 }
@@ -334,6 +346,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> SegmentTableBuilder<'a, 'b, A
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<FileTable>>(SegmentTable::VT_FILE, file);
   }
   #[inline]
+  pub fn add_history(&mut self, history: ::flatbuffers::WIPOffset<HistoryTable<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<HistoryTable>>(SegmentTable::VT_HISTORY, history);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> SegmentTableBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     SegmentTableBuilder {
@@ -373,6 +389,256 @@ impl ::core::fmt::Debug for SegmentTable<'_> {
       ds.field("part_is_index", &self.part_is_index());
       ds.field("dropped_is_index", &self.dropped_is_index());
       ds.field("file", &self.file());
+      ds.field("history", &self.history());
+      ds.finish()
+  }
+}
+pub enum HistoryTableOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct HistoryTable<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for HistoryTable<'a> {
+  type Inner = HistoryTable<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> HistoryTable<'a> {
+  pub const VT_SINCE: ::flatbuffers::VOffsetT = 4;
+  pub const VT_CAUSE: ::flatbuffers::VOffsetT = 6;
+  pub const VT_HORIZON: ::flatbuffers::VOffsetT = 8;
+  pub const VT_POINTS: ::flatbuffers::VOffsetT = 10;
+  pub const VT_POINT_LEVELS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_POINT_CAUSES: ::flatbuffers::VOffsetT = 14;
+  pub const VT_POINT_SINCE: ::flatbuffers::VOffsetT = 16;
+  pub const VT_POINT_UNTIL: ::flatbuffers::VOffsetT = 18;
+  pub const VT_MARK_NAMES: ::flatbuffers::VOffsetT = 20;
+  pub const VT_MARK_TIMES: ::flatbuffers::VOffsetT = 22;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    HistoryTable { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args HistoryTableArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<HistoryTable<'bldr>> {
+    let mut builder = HistoryTableBuilder::new(_fbb);
+    builder.add_horizon(args.horizon);
+    builder.add_since(args.since);
+    if let Some(x) = args.mark_times { builder.add_mark_times(x); }
+    if let Some(x) = args.mark_names { builder.add_mark_names(x); }
+    if let Some(x) = args.point_until { builder.add_point_until(x); }
+    if let Some(x) = args.point_since { builder.add_point_since(x); }
+    if let Some(x) = args.point_causes { builder.add_point_causes(x); }
+    if let Some(x) = args.point_levels { builder.add_point_levels(x); }
+    if let Some(x) = args.points { builder.add_points(x); }
+    builder.add_cause(args.cause);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn since(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(HistoryTable::VT_SINCE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn cause(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(HistoryTable::VT_CAUSE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn horizon(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(HistoryTable::VT_HORIZON, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn points(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(HistoryTable::VT_POINTS, None)}
+  }
+  #[inline]
+  pub fn point_levels(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(HistoryTable::VT_POINT_LEVELS, None)}
+  }
+  #[inline]
+  pub fn point_causes(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(HistoryTable::VT_POINT_CAUSES, None)}
+  }
+  #[inline]
+  pub fn point_since(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(HistoryTable::VT_POINT_SINCE, None)}
+  }
+  #[inline]
+  pub fn point_until(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(HistoryTable::VT_POINT_UNTIL, None)}
+  }
+  #[inline]
+  pub fn mark_names(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>(HistoryTable::VT_MARK_NAMES, None)}
+  }
+  #[inline]
+  pub fn mark_times(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(HistoryTable::VT_MARK_TIMES, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for HistoryTable<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("since", Self::VT_SINCE, false)?
+     .visit_field::<u8>("cause", Self::VT_CAUSE, false)?
+     .visit_field::<u64>("horizon", Self::VT_HORIZON, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("points", Self::VT_POINTS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("point_levels", Self::VT_POINT_LEVELS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("point_causes", Self::VT_POINT_CAUSES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("point_since", Self::VT_POINT_SINCE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("point_until", Self::VT_POINT_UNTIL, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<&'_ str>>>>("mark_names", Self::VT_MARK_NAMES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("mark_times", Self::VT_MARK_TIMES, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct HistoryTableArgs<'a> {
+    pub since: u64,
+    pub cause: u8,
+    pub horizon: u64,
+    pub points: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub point_levels: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub point_causes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub point_since: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub point_until: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub mark_names: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>,
+    pub mark_times: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+}
+impl<'a> Default for HistoryTableArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    HistoryTableArgs {
+      since: 0,
+      cause: 0,
+      horizon: 0,
+      points: None,
+      point_levels: None,
+      point_causes: None,
+      point_since: None,
+      point_until: None,
+      mark_names: None,
+      mark_times: None,
+    }
+  }
+}
+
+pub struct HistoryTableBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HistoryTableBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_since(&mut self, since: u64) {
+    self.fbb_.push_slot::<u64>(HistoryTable::VT_SINCE, since, 0);
+  }
+  #[inline]
+  pub fn add_cause(&mut self, cause: u8) {
+    self.fbb_.push_slot::<u8>(HistoryTable::VT_CAUSE, cause, 0);
+  }
+  #[inline]
+  pub fn add_horizon(&mut self, horizon: u64) {
+    self.fbb_.push_slot::<u64>(HistoryTable::VT_HORIZON, horizon, 0);
+  }
+  #[inline]
+  pub fn add_points(&mut self, points: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_POINTS, points);
+  }
+  #[inline]
+  pub fn add_point_levels(&mut self, point_levels: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_POINT_LEVELS, point_levels);
+  }
+  #[inline]
+  pub fn add_point_causes(&mut self, point_causes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_POINT_CAUSES, point_causes);
+  }
+  #[inline]
+  pub fn add_point_since(&mut self, point_since: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_POINT_SINCE, point_since);
+  }
+  #[inline]
+  pub fn add_point_until(&mut self, point_until: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_POINT_UNTIL, point_until);
+  }
+  #[inline]
+  pub fn add_mark_names(&mut self, mark_names: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<&'b  str>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_MARK_NAMES, mark_names);
+  }
+  #[inline]
+  pub fn add_mark_times(&mut self, mark_times: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_MARK_TIMES, mark_times);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HistoryTableBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    HistoryTableBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<HistoryTable<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for HistoryTable<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("HistoryTable");
+      ds.field("since", &self.since());
+      ds.field("cause", &self.cause());
+      ds.field("horizon", &self.horizon());
+      ds.field("points", &self.points());
+      ds.field("point_levels", &self.point_levels());
+      ds.field("point_causes", &self.point_causes());
+      ds.field("point_since", &self.point_since());
+      ds.field("point_until", &self.point_until());
+      ds.field("mark_names", &self.mark_names());
+      ds.field("mark_times", &self.mark_times());
       ds.finish()
   }
 }

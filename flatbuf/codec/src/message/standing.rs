@@ -90,6 +90,7 @@ pub(super) fn write_answer(
         cluster: cluster.as_ref(),
         disk_fault: write_fault(builder, standing.disk_fault.as_deref()),
         store_fault: write_fault(builder, standing.store_fault.as_deref()),
+        generation: standing.generation,
     };
     StandingAnswer::create(builder, &args).as_union_value()
 }
@@ -158,5 +159,6 @@ pub(super) fn read_answer(table: StandingAnswer<'_>) -> Result<Response, WireErr
         more: table.more(),
         disk_fault: read_fault(table.disk_fault()),
         store_fault: read_fault(table.store_fault()),
+        generation: table.generation(),
     }))
 }

@@ -321,6 +321,7 @@ fn standing() -> Standing {
         more: true,
         disk_fault: None,
         store_fault: None,
+        generation: 0,
     }
 }
 

@@ -643,6 +643,8 @@ pub struct Standing {
     pub disk_fault: Option<String>,
     /// The reason why its requests to the object store fail. Older releases send none.
     pub store_fault: Option<String>,
+    /// The newest [generation](tako_types::GENERATION) of features that its program has.
+    pub generation: u8,
 }
 
 /// A node's migration status for one partition.

@@ -21,7 +21,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use tako_flatbuf::{Listing as Page, ListingQuery, Request, Response};
-use tako_types::{PartitionId, RecordStat, Version, limits::LIST_ENTRIES_MAX};
+use tako_types::{
+    DELETED_SEGMENT_EXPIRY, NAMESPACE_SEGMENTS, PartitionId, RecordStat, Version,
+    limits::LIST_ENTRIES_MAX,
+};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -49,7 +52,7 @@ pub struct List {
 #[derive(Debug, PartialEq, Eq)]
 pub struct MajorityListing {
     /// Keys in order. A version is the one that [`QuorumClient::get_of_majority`] would have returned. Without
-    /// one, the replicas differ, and only that call can tell if the key has a value.
+    /// one, the replicas differ or the segment is deleted, and only that call can tell if the key has a value.
     pub keys: Vec<(Bytes, Option<Version>)>,
     /// The next page begins after this key; `None` at the end.
     pub upto: Option<Bytes>,
@@ -65,7 +68,8 @@ impl MajorityListing {
         let keys = all.chunk_by(|one, other| one.0 == other.0).map(|copies| {
             let (key, first) = &copies[0];
             let agree = copies.len() == count && copies.iter().all(|(_, stat)| stat == first);
-            (key.clone(), (agree && !is_moving).then_some(first.version))
+            let is_sure = agree && !is_moving && first.expires_at_micros != DELETED_SEGMENT_EXPIRY;
+            (key.clone(), is_sure.then_some(first.version))
         });
         Self { keys: keys.collect(), upto }
     }
@@ -83,6 +87,8 @@ pub struct Lister {
     empty: BTreeSet<PartitionId>,
     /// Number of keys returned so far.
     given: usize,
+    /// True if it lists the deleted segments that have a history, and no others.
+    wants_deleted: bool,
 }
 
 #[derive(Default)]
@@ -107,6 +113,7 @@ impl QuorumClient {
             parts: partitions.into_iter().map(|p| (p, Part::default())).collect(),
             first: BTreeSet::new(),
             given: 0,
+            wants_deleted: false,
         }
     }
 
@@ -190,6 +197,12 @@ impl QuorumClient {
 }
 
 impl Lister {
+    /// Makes a listing of segments return the deleted ones that have a history, instead of the others.
+    #[must_use]
+    pub fn of_deleted_segments(self) -> Self {
+        Self { wants_deleted: true, ..self }
+    }
+
     /// Returns the next keys that have a value now, at most `limit`; fewer only at the end.
     ///
     /// # Errors
@@ -229,7 +242,9 @@ impl Lister {
                 None => {}
             }
             self.after = Some(key.clone());
-            if stat.is_live_at(serving.clock.now_micros()) {
+            let is_deleted = self.namespace == NAMESPACE_SEGMENTS
+                && stat.expires_at_micros == DELETED_SEGMENT_EXPIRY;
+            if stat.is_live_at(serving.clock.now_micros()) && is_deleted == self.wants_deleted {
                 given.push((key, stat));
                 self.given += 1;
             }

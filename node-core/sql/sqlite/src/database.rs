@@ -86,6 +86,8 @@ pub struct Database {
     taken: HashSet<u32, FixedState>,
     /// Most bytes that the database may have.
     bytes_max: u64,
+    /// Bytes beyond which a transaction may not make the pages in use grow.
+    quota_bytes: Option<u64>,
     /// Most bytes of pages that a transaction may write.
     changes_max: u64,
     /// `None` if all pages are held.
@@ -259,6 +261,19 @@ impl Database {
                 "one script may change at most {most} MiB of pages; split it, or upload a file"
             ));
         }
+        // SQLite writes the first page when it commits, and again only to undo that.
+        if let Some(quota) =
+            self.quota_bytes.filter(|_| number == 1 && !self.written.contains_key(&1))
+        {
+            let mut before = [0; 40];
+            self.read(&mut before, 0)?;
+            let [before, after] = [&before, page].map(|it| pages_in_use(it) * page.len() as u64);
+            if quota < after && before < after {
+                return full(format!(
+                    "the database would use {after} bytes, but its quota is {quota}; delete rows, or get a token with a larger quota"
+                ));
+            }
+        }
         self.written.insert(number, page.into());
         self.count_now = self.count_now.max(number);
         Ok(())
@@ -346,7 +361,12 @@ impl Database {
         (self.is_read_only, self.has_dropped_commit) = (is_read_only, false);
     }
 
-    /// True if such a script has committed all the same. Then its connection has wrong pages in its cache.
+    /// Sets the quota for the next commit.
+    pub(crate) fn set_quota(&mut self, bytes: Option<u64>) {
+        self.quota_bytes = bytes;
+    }
+
+    /// True if a script that must only read has committed all the same. Then its connection has wrong pages in its cache.
     pub(crate) fn has_dropped_commit(&self) -> bool {
         self.has_dropped_commit
     }
@@ -356,6 +376,13 @@ impl Database {
         self.written.clear();
         self.count_now = self.count;
     }
+}
+
+/// The number of pages that are not free, by the header of a database.
+fn pages_in_use(header: &[u8]) -> u64 {
+    let number =
+        |at| header.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |it| u32::from_be_bytes(*it));
+    number(28).saturating_sub(number(36)).into()
 }
 
 /// Splits an SQLite file into its pages. Returns the size of a page, and the pages.

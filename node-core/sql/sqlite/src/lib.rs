@@ -51,7 +51,7 @@ pub use program::{
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
 pub use sandbox::confine;
 pub use session::{
-    Limits, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary, Value, WRONG_ARGUMENTS,
-    with_segment,
+    Bounds, Limits, Moment, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary, Value,
+    WRONG_ARGUMENTS, with_segment,
 };
 pub use statements::{Extent, first_statement, skip_comments, split, statements_of};

@@ -81,6 +81,33 @@ pub struct Limits {
     pub value_bytes: i32,
 }
 
+/// The bounds that a script's sender has for its database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Bounds {
+    /// No commit may make the pages in use grow beyond so many bytes.
+    pub quota_bytes: Option<u64>,
+    /// The script must not create the database.
+    pub must_exist: bool,
+}
+
+impl Bounds {
+    /// True if they forbid nothing.
+    #[must_use]
+    pub fn are_none(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A moment in the past of a database.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Moment {
+    /// Microseconds since 1970.
+    Time(u64),
+    /// The name of a mark.
+    Mark(String),
+}
+
 /// A script of SQL, and how to run it.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -119,6 +146,12 @@ pub struct Script {
     /// Name of the sender's token, by which a node shares its processes fairly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// The sender's bounds.
+    #[serde(skip_serializing_if = "Bounds::are_none")]
+    pub bounds: Bounds,
+    /// Reads the database as it was then. Only a cluster without earlier releases keeps its past.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Moment>,
     /// Runs these statements in the place of `sql`. Earlier releases would ignore them, so such a script never goes
     /// to another node.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -415,6 +448,7 @@ impl Session {
         let now = Instant::now();
         let last_moment = now.checked_add(Duration::from_millis(script.time_millis));
         self.database.lock().set_read_only(script.is_read_only);
+        self.database.lock().set_quota(script.bounds.quota_bytes);
         self.database.lock().fetch_until(last_moment);
         let ends = now - self.begun + Duration::from_millis(time_millis);
         self.ends_micros.store(ends.as_micros() as u64, Ordering::Relaxed);

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
 use tako_flatbuf::{Request, Response, RpcError, SegmentHead};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::Script;
@@ -11,10 +12,15 @@ use tako_types::{ErrorKind, NodeId, PartitionId, Version};
 use tokio::{sync::mpsc, time::sleep};
 
 use super::{Call, Reply, Task};
-use crate::{Answer, Rows, SegmentError, SegmentId, Segments, deadline, pool::check_millis};
+use crate::{
+    Answer, Changed, Rows, SegmentError, SegmentId, Segments, deadline, pool::check_millis,
+    replace::HeadChange,
+};
 
 /// Time that the upload of a file may take.
 const EXPORT_MILLIS: u64 = 60_000;
+/// Time that a change of a head may take at its node: for the turn, and to delete parts.
+const CHANGE_MILLIS: u64 = 20_000;
 /// Time that a script may wait at its node before it runs alone.
 pub(super) const START: Duration = Duration::from_secs(15);
 /// Interval at which a caller checks if the node that it waits for still lives.
@@ -62,6 +68,21 @@ impl Segments {
         let script = Script { is_read_only: true, time_millis, ..Script::default() };
         let call = Call { script, is_check: true, ..Call::of(id) };
         self.send(client, id, call, head.encode()).await.map(drop)
+    }
+
+    /// Changes a head at the segment's writer, which may be this node.
+    pub(crate) async fn change_at_writer(
+        self: &Arc<Self>,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        change: HeadChange,
+        new: Option<&SegmentHead>,
+    ) -> Result<Changed, SegmentError> {
+        let script = Script { time_millis: CHANGE_MILLIS, ..Script::default() };
+        let change = Some(Box::new((id.as_str().to_owned(), change)));
+        let call = Call { script, change, ..Call::default() };
+        let answer = self.send(client, id, call, new.map(SegmentHead::encode).unwrap_or_default());
+        decode(&answer.await?.rows.whole().await?)
     }
 
     /// Writes the database as an SQLite file to the object store, for other programs. Returns its URL.
@@ -179,7 +200,7 @@ pub(crate) async fn send_task(
     }
 }
 
-fn decode(reply: &Bytes) -> Result<Reply, SegmentError> {
+fn decode<T: DeserializeOwned>(reply: &Bytes) -> Result<T, SegmentError> {
     serde_json::from_slice(reply)
         .map_err(|error| SegmentError::Unknown(format!("the answer cannot be read: {error}")))
 }

@@ -38,14 +38,20 @@ impl Segments {
         self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        Call { script, is_export, is_check, .. }: Call,
+        Call { script, is_export, is_check, change, .. }: Call,
         body: &Bytes,
     ) -> Result<Answer, SegmentError> {
+        let head =
+            || SegmentHead::decode(body).map_err(|error| SegmentError::Invalid(error.to_string()));
+        if let Some(change) = change {
+            let new = (!body.is_empty()).then(head).transpose()?;
+            let changed = self.change_here(client, id, change.1, new.as_ref()).await?;
+            let rows = Rows::Whole(serde_json::to_vec(&changed).unwrap_or_default().into());
+            return Ok(Answer { version: None, rows });
+        }
         match &self.pool {
             Some(pool) if is_check => {
-                let head = SegmentHead::decode(body)
-                    .map_err(|error| SegmentError::Invalid(error.to_string()))?;
-                let image = Image::open(client, id, &head).await?;
+                let image = Image::open(client, id, &head()?).await?;
                 let missing = || SegmentError::Unavailable("its parts are missing".into());
                 pool.check(&image.ok_or_else(missing)?).await?;
                 Ok(Answer { version: None, rows: Rows::Whole(Bytes::new()) })
@@ -69,7 +75,7 @@ impl Segments {
             let (version, url) = Box::pin(self.promote(client, id)).await?;
             return Ok(Answer { version: Some(version), rows: Rows::Whole(url.into()) });
         }
-        let (version, file) = self.download(client, id).await?;
+        let (version, file) = self.download(client, id, None).await?;
         let file_bytes = file.bytes();
         let Some(local) = LocalNode::of(client.replica_client()) else {
             return Err(SegmentError::Unavailable("this process has no object store".into()));
@@ -185,8 +191,9 @@ impl SegmentService for Service {
                 return answer
                     .unwrap_or_else(|| Err(RpcError::new(ErrorKind::Closed, "it was cancelled")));
             }
-            let id = SegmentId::new(call.segment.as_bytes())
-                .map_err(|error| invalid(error.to_string()))?;
+            let segment = call.change.as_ref().map_or(&call.segment, |change| &change.0);
+            let id =
+                SegmentId::new(segment.as_bytes()).map_err(|error| invalid(error.to_string()))?;
             let answer =
                 cancelled.run_until_cancelled(self.0.answer(client, &id, call, &body)).await;
             let answer =

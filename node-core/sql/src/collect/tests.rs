@@ -19,6 +19,7 @@ use super::*;
 use crate::{
     Launch, SegmentOptions,
     image::Image,
+    load,
     runs::Merge,
     upkeep::{Ended, Upkeep},
 };
@@ -134,10 +135,32 @@ async fn a_stopped_merge_never_names_the_part_that_a_scrub_deleted() {
     assert_eq!(parts::read_pages(client, id, made.id).await.expect("read"), None);
 
     // It had stopped after its check of the part's age.
-    let late = write(client, &id.key(), unchanged(version), Some(head.encode())).await;
+    let late = write_head(client, id, version, &head).await;
     assert!(matches!(late, Ok(ChangeOutcome::Fails { .. })), "{late:?}");
     // It tries again with the new head.
     let ended = Ended::Merge(merge, Ok(made));
     segments.finish(client, id, &mut None, &mut Upkeep::default(), ended).await;
     assert_eq!(pages().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_expires_the_history_that_its_writer_has_forgotten() {
+    let (folder, clock) = (tempfile::tempdir().expect("a folder"), Arc::<Ahead>::default());
+    let node = start_node(folder.path(), clock.clone()).await;
+    let (client, id) = (&node.serving, &shop());
+    let options = SegmentOptions { launch: Launch::Here, processes: 1, sizes: Sizes::default() };
+    let segments = Segments::new(Some(options));
+    let script =
+        Script { sql: "CREATE TABLE t (x)".into(), time_millis: 30_000, ..Script::default() };
+    assert!(segments.commit(client, id, script).await.is_ok());
+    segments.delete(client, id).await.expect("deleted");
+    let point = load_stored(client, id).await.expect("read").1.points()[0];
+    // Steps of the clock that are no jumps.
+    for seconds in (0..25 * 3_600).step_by(50) {
+        clock.0.store(seconds * 1_000_000, Ordering::Relaxed);
+        let _ = client.replica_client().passed_micros(client.clock().now_micros());
+    }
+    segments.judge_part(client, id, point.id, point.until_micros).await.expect("judged");
+    assert_eq!(load_stored(client, id).await.expect("read").0, None);
+    assert_eq!(parts::read_head(client, id, point.id).await.expect("read"), None);
 }

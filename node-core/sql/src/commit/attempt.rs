@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tako_flatbuf::{ChangeOutcome, SegmentHead};
+use tako_flatbuf::{Cause, ChangeOutcome, SegmentHead};
 use tako_node_core::replication::{QuorumClient, Rounds};
 use tako_sqlite::{Script, ScriptError};
 use tako_types::{Version, limits::SEGMENT_WRITERS_MAX};
@@ -23,11 +23,11 @@ use crate::{
     deadline,
     files::{StoredFile, file_after},
     head::{apply, sign},
+    history,
     image::Image,
-    load,
-    parts::write,
+    load_stored, parts,
     pool::{Lane, Lease, Pool, Ran},
-    runs, unchanged,
+    runs,
 };
 
 /// A commit leaves up to this many times `head_bytes` in the head. The next one moves them while SQLite runs.
@@ -104,6 +104,7 @@ impl<'a> Attempt<'a> {
             runs::spill(self.client, self.id, &mut head, &self.segments.sizes),
         );
         spilled?;
+        self.keep_past(version, &mut head).await?;
         apply(&mut head, ran.page_bytes, ran.count, ran.changes.clone())?;
         self.write_head(version, head, rounds, base).await
     }
@@ -134,14 +135,14 @@ impl<'a> Attempt<'a> {
             Ok(lease) => lease,
             Err(outcome) => return Ok(outcome),
         };
+        let live = version.filter(|_| !head.is_deleted());
         // A script can make a segment that has no page yet.
-        let makes_it =
-            version.is_none() && queue.batch.first().is_some_and(|job| job.script.is_first);
+        let makes_it = live.is_none() && queue.batch.first().is_some_and(|job| job.script.is_first);
         let runs_before = head.parts.len();
         // The first round of the write runs while SQLite does, and a full head is emptied.
         let (ran, rounds, spilled) = tokio::join!(
             biased;
-            self.run_scripts(lease, version.is_some(), queue, results),
+            self.run_scripts(lease, live.is_some(), queue, results),
             self.first_round(last, version),
             runs::spill(client, id, &mut head, &segments.sizes),
         );
@@ -149,12 +150,15 @@ impl<'a> Attempt<'a> {
         let Ran { changes, page_bytes, count, .. } = ran;
         let is_new = makes_it && results.first().is_some_and(Result::is_ok);
         if changes.is_empty() && !is_new && head.parts.len() == runs_before {
-            let (now, _) = load(client, id).await?;
+            let (now, _) = load_stored(client, id).await?;
             if now != version {
                 return Ok(Outcome::Again);
             }
             *base = Some(Base { version, head, last: None });
-            return Ok(Outcome::Done(version));
+            return Ok(Outcome::Done(live));
+        }
+        if !changes.is_empty() || is_new {
+            self.keep_past(version, &mut head).await?;
         }
         if !changes.is_empty() {
             apply(&mut head, page_bytes, count, changes)?;
@@ -217,6 +221,19 @@ impl<'a> Attempt<'a> {
             _ => self.client.prepare_change(&self.id.key(), deadline(self.client)).await,
         };
         Rounds { first, continues }
+    }
+
+    /// Saves the head for the segment's history, if that is due before this commit.
+    async fn keep_past(
+        &self,
+        version: Option<Version>,
+        head: &mut SegmentHead,
+    ) -> Result<(), SegmentError> {
+        let Self { segments, client, id, .. } = *self;
+        if history::keep_past(client, id, (version, head), Cause::Commit, &segments.sizes).await? {
+            segments.expiries.note(client, id, head);
+        }
+        Ok(())
     }
 
     /// Writes the changed head, if the segment still has `version`.
@@ -286,12 +303,7 @@ impl<'a> Attempt<'a> {
         let Self { segments, pool, client, id, .. } = *self;
         let Some(stored) = StoredFile::of(client, id, head) else { return Ok(()) };
         let _share = Image::share_for(client, head).await?;
-        let file = stored.download().await?;
-        let is_short = file.in_memory().is_some();
-        let mut image = Image::of_file(file, head.page_bytes as usize);
-        if is_short {
-            image = image.load().await?;
-        }
+        let image = stored.image().await?;
         pool.check(&image).await?;
         head.parts.push(runs::write_run(client, id, image, &[], &segments.sizes).await?);
         head.file = file_after(head);
@@ -307,7 +319,7 @@ impl<'a> Attempt<'a> {
         let Self { segments, client, id, .. } = *self;
         let until = Instant::now() + deadline(client);
         while Instant::now() < until {
-            let Ok((version, head)) = load(client, id).await else {
+            let Ok((version, head)) = load_stored(client, id).await else {
                 sleep(SETTLE_PAUSE).await;
                 continue;
             };
@@ -322,9 +334,8 @@ impl<'a> Attempt<'a> {
                 // So many others committed since that the head no longer names this process.
                 None => return Err(SegmentError::Unknown(reason)),
             };
-            let value = Some(head.encode());
             // If another writer is faster, the head that it leaves names this commit too, if it is in.
-            let written = write(client, &id.key(), unchanged(Some(version)), value).await;
+            let written = parts::write_head(client, id, Some(version), &head).await;
             if let Ok(ChangeOutcome::Done { version, .. }) = written {
                 return Ok(is_in.then_some(version));
             }
@@ -361,10 +372,15 @@ async fn run_all(
         results.push(Ok(Bytes::new()));
         return Ran::default();
     }
+    let is_refused = |job: &Job| job.script.bounds.must_exist && !exists;
+    if is_refused(first) {
+        results.push(Err(SegmentError::NotCreated));
+        return Ran::default();
+    }
     let (lane, mut bytes) = (first.lane, 0);
     let shares = |job: &&Job| {
         bytes += job.script.bytes();
-        job.lane == Lane::Short && !job.script.is_first && bytes < BATCH_BYTES
+        job.lane == Lane::Short && !job.script.is_first && !is_refused(job) && bytes < BATCH_BYTES
     };
     let count = jobs.iter().take_while(shares).count().max(1);
     let scripts: Vec<Script> = jobs[..count].iter_mut().map_while(Job::take).collect();

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     SegmentError, SegmentId, Segments, TRIES, call::export, image::Image, load, lost_to_others,
-    off_the_runtime, parts::write, unchanged,
+    off_the_runtime, parts::write_head,
 };
 
 /// Promotions of unknown outcome that a head remembers.
@@ -100,7 +100,7 @@ impl Segments {
             return Ok((version, url));
         }
         let share = Image::share_for(client, &head).await?;
-        let (version, head, image) = self.read_image(client, id).await?;
+        let (version, head, image) = self.read_image(client, id, None).await?;
         let file = image.file().await?;
         let (bytes, whole) = (file.bytes(), file.clone());
         let digest = off_the_runtime(move || digest_of_local(&whole)).await??;
@@ -162,7 +162,7 @@ impl Segments {
             file.promoted.retain(|other| other.digest != promoted.digest);
             file.promoted.insert(0, promoted);
             file.promoted.truncate(PROMOTED_MAX);
-            let written = write(client, &id.key(), unchanged(version), Some(head.encode())).await?;
+            let written = write_head(client, id, version, &head).await?;
             if let ChangeOutcome::Done { .. } = written {
                 return Ok(());
             }

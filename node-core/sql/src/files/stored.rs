@@ -24,6 +24,7 @@ use crate::{
     SegmentError, SegmentId, SqliteFile,
     call::{Task, send_task},
     file::BlankFile,
+    image::Image,
     load, off_the_runtime,
 };
 
@@ -114,6 +115,14 @@ impl StoredFile {
             file = off_the_runtime(move || file.write(&bytes, start).map(|()| file)).await??;
         }
         Ok(off_the_runtime(|| file.finish()).await??)
+    }
+
+    /// The pages of a copy of the file.
+    pub(crate) async fn image(&self) -> Result<Image, SegmentError> {
+        let file = self.download().await?;
+        let is_short = file.in_memory().is_some();
+        let image = Image::of_file(file, self.page_bytes as usize);
+        if is_short { image.load().await } else { Ok(image) }
     }
 
     fn split(&self, start: u64, bytes: &[u8]) -> Pages {

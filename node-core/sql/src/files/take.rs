@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tako_flatbuf::{ChangeOutcome, PromotedFile, SegmentFile, SegmentHead};
+use tako_flatbuf::{Cause, ChangeOutcome, PromotedFile, SegmentFile, SegmentHead};
 use tako_node_core::replication::QuorumClient;
 use tako_snapshot::{
     Store,
@@ -19,8 +19,8 @@ use super::{
     writer_of,
 };
 use crate::{
-    SegmentError, SegmentId, Segments, TRIES, load, lost_to_others, parts::write, runs::dropped,
-    unchanged,
+    SegmentError, SegmentId, Segments, Sizes, TRIES, history, load_stored, lost_to_others,
+    parts::write_head, unless_deleted,
 };
 
 /// The facts and orders under which a file is judged.
@@ -103,10 +103,11 @@ pub(super) async fn take(
     rule: Rule,
 ) -> Result<Outcome, SegmentError> {
     for _ in 0..TRIES {
-        let (version, head) = load(client, id).await?;
+        let stored = load_stored(client, id).await?;
+        let (version, head) = unless_deleted(stored.clone());
         let deletion = if head.file.is_none() { Deletion::load(client, id).await? } else { None };
-        let judge = Judge { store, url, entry, rule, now_micros: client.clock().now_micros() };
-        let (new, outcome) = match judge.judge(version, &head, deletion).await {
+        let judge = Judge { store, url, entry, rule };
+        let (mut new, outcome) = match judge.judge(version, &head, deletion).await {
             Ok((Some(new), outcome)) => (new, outcome),
             Ok((None, outcome)) => return Ok(outcome),
             Err(FileError::Changed) => return Ok(Outcome::Changed),
@@ -115,8 +116,19 @@ pub(super) async fn take(
         if version.is_some() && head.backing_file().is_none() && !rule.has_turn {
             return Ok(Outcome::NeedsTurn);
         }
+        let replaced = stored.0;
+        if let Outcome::Taken { .. } = outcome {
+            Box::pin(history::take_over(
+                client,
+                id,
+                stored,
+                (&mut new, Cause::File),
+                &Sizes::default(),
+            ))
+            .await?;
+        }
         // After an unknown outcome, the next try finds the head that it left.
-        let written = write(client, &id.key(), unchanged(version), Some(new.encode())).await?;
+        let written = write_head(client, id, replaced, &new).await?;
         if let ChangeOutcome::Done { .. } = written {
             return Ok(outcome);
         }
@@ -129,7 +141,6 @@ struct Judge<'a> {
     url: &'a str,
     entry: &'a FileEntry,
     rule: Rule,
-    now_micros: u64,
 }
 
 impl Judge<'_> {
@@ -217,10 +228,8 @@ impl Judge<'_> {
         old: &SegmentHead,
     ) -> SegmentHead {
         let (life, is_provisioned) = (rand::random(), old.is_provisioned);
-        let mut head =
+        let head =
             SegmentHead { life, page_bytes, page_count, is_provisioned, ..SegmentHead::default() };
-        head.dropped.clone_from(&old.dropped);
-        head.dropped.extend(old.parts.iter().map(|part| dropped(part, self.now_micros)));
         let file =
             SegmentFile { content: content_of(&head), holds_pages: true, ..SegmentFile::default() };
         SegmentHead { file: Some(self.noted(file).into()), ..head }
@@ -236,7 +245,7 @@ pub(super) async fn note_loss(
     if let Some(file) = head.file.as_mut().filter(|file| file.holds_pages && !file.tag.is_empty()) {
         file.tag.clear();
         // If another change is faster, that one has judged the file later.
-        write(client, &id.key(), unchanged(version), Some(head.encode())).await?;
+        write_head(client, id, version, &head).await?;
     }
     Ok(())
 }

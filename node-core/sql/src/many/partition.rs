@@ -17,7 +17,10 @@ use tako_sqlite::{Script, put_packed};
 use tako_types::{NAMESPACE_SEGMENTS, PartitionId, Version, limits::LIST_ENTRIES_MAX};
 use tokio::time::Instant;
 
-use crate::{SegmentError, SegmentId, Segments, deadline, head_in, image::Image, load};
+use crate::{
+    SegmentError, SegmentId, Segments, deadline, head_in, history, image::Image, load_stored,
+    replace::HeadChange, unless_deleted,
+};
 
 /// Segments that are read at once, and go to SQLite together.
 const AT_ONCE: usize = 32;
@@ -48,6 +51,8 @@ pub(super) enum Work {
     Measure,
     /// Only names it.
     List,
+    /// Removes its expired history.
+    Expire,
 }
 
 /// The answer to a [`PartitionTask`]. The rows of all segments are in its body.
@@ -101,7 +106,7 @@ pub fn literal_prefix(pattern: &str) -> &str {
 impl Segments {
     /// Works on the next segments of a partition. Returns their results, and the rows of all.
     pub(crate) async fn work_on(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         task: &PartitionTask,
     ) -> Result<(PartitionPage, Bytes), SegmentError> {
@@ -144,13 +149,24 @@ impl Segments {
 
     /// Adds the results of the first segments, at least one. Returns their number.
     async fn work_on_some(
-        &self,
+        self: &Arc<Self>,
         client: &Arc<QuorumClient>,
         work: &Work,
         segments: &[(SegmentId, Option<Version>)],
         page: &mut PartitionPage,
         rows: &mut Vec<u8>,
     ) -> usize {
+        if let Work::Expire = work {
+            let mut expiring = Vec::new();
+            for (id, _) in segments {
+                expiring.push(self.change_here(client, id, HeadChange::Expire, None));
+            }
+            for ((id, _), expired) in segments.iter().zip(join_all(expiring).await) {
+                let found = expired.map_or_else(Found::Failed, |_| Found::Skipped);
+                page.found.push((id.as_str().to_owned(), found));
+            }
+            return segments.len();
+        }
         let mut opening = Vec::new();
         for (id, version) in segments {
             opening.push(open(client, id, *version, work));
@@ -203,7 +219,19 @@ async fn open(
     if let (Work::List, Some(_)) = (work, agreed) {
         return Ok(Opened::Done(Found::Skipped));
     }
-    let (Some(_), head) = head_at(client, id, agreed).await? else { return Ok(Opened::Gone) };
+    let stored = stored_head(client, id, agreed).await?;
+    let head = match work {
+        Work::Run(Script { at: Some(at), .. }) => {
+            match Box::pin(history::head_at(client, id, stored, at)).await {
+                Err(SegmentError::NotThen) => return Ok(Opened::Gone),
+                found => found?.1,
+            }
+        }
+        _ => match unless_deleted(stored) {
+            (Some(_), head) => head,
+            (None, _) => return Ok(Opened::Gone),
+        },
+    };
     let in_parts = head.parts.iter().map(|part| u64::from(part.bytes)).sum();
     let stored = head.backing_file().map_or(in_parts, |_| head.bytes());
     Ok(match work {
@@ -215,11 +243,11 @@ async fn open(
                 None => Opened::Done(Found::Skipped),
             }
         }
-        Work::Run(_) | Work::List => Opened::Done(Found::Skipped),
+        Work::Run(_) | Work::List | Work::Expire => Opened::Done(Found::Skipped),
     })
 }
 
-async fn head_at(
+async fn stored_head(
     client: &QuorumClient,
     id: &SegmentId,
     agreed: Option<Version>,
@@ -231,7 +259,7 @@ async fn head_at(
     {
         return head_in(client, Some(record));
     }
-    load(client, id).await
+    load_stored(client, id).await
 }
 
 #[cfg(test)]

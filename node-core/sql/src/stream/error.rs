@@ -130,6 +130,7 @@ impl From<SegmentError> for StreamError {
             SegmentError::Unknown(reason) => return Self::unknown(reason),
             SegmentError::Invalid(_) => ErrorCode::Invalid,
             SegmentError::Cold => ErrorCode::ReadOnly,
+            SegmentError::NotCreated => ErrorCode::Forbidden,
             SegmentError::FileReplaced => return Self::busy(&error.to_string()),
             _ => ErrorCode::Unavailable,
         };

@@ -1,7 +1,7 @@
 //! One request of a stream, and its result.
 
 use serde::{Deserialize, Serialize};
-use tako_sqlite::{ConnectionState, Statement, StatementKind, StatementResult};
+use tako_sqlite::{Bounds, ConnectionState, Statement, StatementKind, StatementResult};
 use tako_types::NodeId;
 
 use super::StreamError;
@@ -62,6 +62,9 @@ pub struct Pipeline {
     pub begins_immediate: bool,
     /// Name of the client's token. Only this token can continue the transaction.
     pub token: Option<String>,
+    /// The bounds that this token sets.
+    #[serde(default, skip_serializing_if = "Bounds::are_none")]
+    pub bounds: Bounds,
 }
 
 /// One step of a [`Pipeline`].

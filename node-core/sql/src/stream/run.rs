@@ -308,6 +308,7 @@ impl<'a> Run<'a> {
             time_millis: left.as_millis() as u64,
             ignores_foreign_keys: self.connection.ignores_foreign_keys(),
             token: self.pipeline.token.clone(),
+            bounds: self.pipeline.bounds,
             ..Script::default()
         })
     }
@@ -323,6 +324,9 @@ impl<'a> Run<'a> {
         if !writes || !may_write {
             let reading = || Script { is_read_only: true, ..script.clone() };
             let read = match segments.read_here(client, id, reading()).await {
+                Err(SegmentError::NotFound) if script.bounds.must_exist => {
+                    Err(SegmentError::NotCreated)
+                }
                 // Migrators read before they write, so a missing segment is an empty database.
                 Err(SegmentError::NotFound) => {
                     segments.sql_pool()?.run_apart(&Image::default(), &reading()).await

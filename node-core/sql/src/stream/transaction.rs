@@ -203,6 +203,9 @@ impl Transaction {
             Some(session) => (session, None),
             None => (self.open(context).await?, Some(self.opening.clone())),
         };
+        if script.bounds.must_exist && session.mark() == Mark::Missing {
+            return Err(SegmentError::NotCreated.into());
+        }
         let left = self.ends.saturating_duration_since(Instant::now()).as_millis() as u64;
         let script = Script {
             is_read_only: self.turn.is_none()

@@ -190,7 +190,13 @@ fn cluster(settings: &ClusterSettings, mask: bool, add: &mut impl FnMut(&str, Tr
 
 /// The settings that released programs do not know.
 fn added(settings: &ClusterSettings, mask: bool) -> Vec<(String, Tree)> {
-    settings.files.iter().map(|it| ("files".to_owned(), files(it, mask))).collect()
+    let window =
+        |time: Duration| text(if time.is_zero() { "off".into() } else { format_duration(time) });
+    let all = [
+        ("files", settings.files.as_ref().map(|it| files(it, mask))),
+        ("segment_history", settings.segment_history.map(window)),
+    ];
+    all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }
 
 fn files(settings: &Files, mask: bool) -> Tree {

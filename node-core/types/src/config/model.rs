@@ -284,6 +284,29 @@ pub struct ClusterSettings {
     pub autoscale: Option<Autoscale>,
     /// The place where SQLite files become segments.
     pub files: Option<Files>,
+    /// Time for which the past of segments is kept; zero keeps none. `None` leaves it to
+    /// [`Self::segment_history_of`].
+    pub segment_history: Option<Duration>,
+}
+
+impl ClusterSettings {
+    /// Default of `segment_history` in a cluster that was created with it.
+    pub const SEGMENT_HISTORY_DEFAULT: Duration = DAY;
+
+    /// The time for which the past of segments is kept in a cluster, if any.
+    #[must_use]
+    pub fn segment_history_of(&self, cluster: Option<ClusterId>) -> Option<Duration> {
+        let is_new = cluster.is_some_and(|cluster| 1 <= cluster.generation());
+        let usual = is_new.then_some(Self::SEGMENT_HISTORY_DEFAULT);
+        self.segment_history.or(usual).filter(|time| !time.is_zero())
+    }
+
+    /// The [generation](crate::GENERATION) of features that all nodes of a cluster need for these settings. Without
+    /// `cluster`, only the settings count that are written out.
+    #[must_use]
+    pub fn generation(&self, cluster: Option<ClusterId>) -> u8 {
+        u8::from(self.segment_history_of(cluster).is_some())
+    }
 }
 
 /// A folder of an object store whose SQLite files are segments.
@@ -327,6 +350,7 @@ impl Default for ClusterSettings {
             auto_replace: None,
             autoscale: None,
             files: None,
+            segment_history: None,
         }
     }
 }

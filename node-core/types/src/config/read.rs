@@ -70,6 +70,7 @@ const ROOT_KEYS: &[&str] = &[
     "auto_replace",
     "autoscale",
     "files",
+    "segment_history",
 ];
 const DEPLOYMENT_KEYS: &[&str] = &[
     "read_repair",
@@ -109,8 +110,13 @@ impl Config {
     pub(super) fn read_added(&mut self, text: &str) -> Result<(), ConfigError> {
         let root = yaml::parse(text)?;
         let Data::Map(entries) = &root.data else { return Ok(()) };
-        let found = entries.iter().find(|entry| entry.key == "files");
-        self.cluster.files = found.map(|entry| files::files("files", &entry.value)).transpose()?;
+        for Entry { key, value, .. } in entries {
+            match key.as_str() {
+                "files" => self.cluster.files = Some(files::files(key, value)?),
+                "segment_history" => self.cluster.segment_history = Some(window(key, value)?),
+                _ => {}
+            }
+        }
         Ok(())
     }
 
@@ -208,7 +214,13 @@ fn cluster(fields: &Fields<'_>) -> Result<ClusterSettings, ConfigError> {
         auto_replace: fields.optional("auto_replace", automatic::auto_replace)?.flatten(),
         autoscale: fields.optional("autoscale", automatic::autoscale)?.flatten(),
         files: fields.optional("files", files::files)?,
+        segment_history: fields.optional("segment_history", window)?,
     })
+}
+
+/// Reads the time for which the past is kept; zero for `off`.
+fn window(path: &str, value: &Value) -> Result<Duration, ConfigError> {
+    files::every(path, value).map(Option::unwrap_or_default)
 }
 
 fn backups(path: &str, value: &Value) -> Result<Vec<BackupRule>, ConfigError> {

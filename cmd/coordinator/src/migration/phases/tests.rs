@@ -58,6 +58,7 @@ fn standing(noted: Option<u64>, covered: u64) -> Standing {
         more: false,
         disk_fault: None,
         store_fault: None,
+        generation: 0,
     }
 }
 

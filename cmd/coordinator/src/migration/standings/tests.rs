@@ -162,6 +162,7 @@ impl Service for Slow {
                 more,
                 disk_fault: None,
                 store_fault: None,
+                generation: 0,
             }))
         })
     }
@@ -208,6 +209,7 @@ impl Service for Stranger {
                 more: false,
                 disk_fault: None,
                 store_fault: None,
+                generation: 0,
             }))
         })
     }

@@ -53,7 +53,7 @@ use super::{
     request::{MessageKind, RequestKind, SocketMessage, StreamRequest, needed, parse},
 };
 use crate::{
-    access::{Grant, Refusal},
+    access::Grant,
     http::Problem,
     server::Takeover,
     share::{BUSY, Lag},
@@ -271,15 +271,8 @@ impl Socket {
     }
 
     fn on_hello(&mut self, token: Option<&str>) -> String {
-        let enter =
-            |access: &Arc<crate::Access>| access.enter(None, token.unwrap_or_default().as_bytes());
-        let grant = self
-            .database
-            .gateway
-            .options
-            .access
-            .as_ref()
-            .map(|it| enter(it).ok_or(Refusal::Unknown));
+        let access = self.database.gateway.options.access.as_ref();
+        let grant = access.map(|access| access.enter_as_bearer(token.unwrap_or_default()));
         let admitted = grant.transpose().map_err(Failure::from);
         let admitted =
             admitted.and_then(|mut grant| self.database.admit(&mut grant).map(|()| grant));

@@ -1,26 +1,17 @@
 // The segments of the cluster, and a box for queries that only read. The overview asks every
 // partition, so it is fetched once and on request, not with each poll.
 
+import { browse, opener } from './browse.js';
+import { ask, cell, lines, useCredentials } from './data.js';
 import { byId, bytes, el, fill, setText } from './dom.js';
 
 const ROWS_MAX = 200;
-const TEXT_MAX = 300;
 
-/** Options of `fetch` with the token in use. */
-let credentials = null;
 let running = null;
 
 /** Fetches the overview when the page opens, and with each new token. */
 export function showSegments(options) {
-  if (JSON.stringify(options) === JSON.stringify(credentials)) return;
-  credentials = options;
-  overview();
-}
-
-async function ask(path, options) {
-  const answer = await fetch(path, { cache: 'no-store', ...credentials, ...options });
-  if (!answer.ok) throw new Error((await answer.json()).detail);
-  return answer;
+  if (useCredentials(options)) overview();
 }
 
 async function overview() {
@@ -41,26 +32,8 @@ async function overview() {
 
 function ranking(name, rows, text) {
   const row = ([id, number]) =>
-    el('tr', {}, el('th', { scope: 'row' }, id), el('td', { class: 'number' }, text(number)));
+    el('tr', {}, el('th', { scope: 'row' }, opener(id)), el('td', { class: 'number' }, text(number)));
   fill(byId(name).tBodies[0], rows.map(row));
-}
-
-/** The lines of an answer as they come. Numbers keep their digits, also beyond 2^53. */
-async function* lines(answer) {
-  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-  const exact = (_, value, context) => (typeof value === 'number' && context?.source) || value;
-  let held = '';
-  for (let piece; !(piece = await reader.read()).done; ) {
-    const all = (held + piece.value).split('\n');
-    held = all.pop();
-    for (const line of all) yield JSON.parse(line, exact);
-  }
-}
-
-function cell(value) {
-  if (value === null) return el('td', { class: 'quiet' }, 'null');
-  const text = String(value.base64 ?? value);
-  return el('td', {}, TEXT_MAX < text.length ? `${text.slice(0, TEXT_MAX)}…` : text);
 }
 
 /** Shows the rows of the query. Returns a summary. */
@@ -102,6 +75,10 @@ function say(level, text) {
   byId('query-state').className = level;
   setText(byId('query-state'), text);
 }
+
+byId('segments').addEventListener('click', ({ target }) => {
+  if (target.dataset.segment) browse(target.dataset.segment);
+});
 
 byId('segments-form').addEventListener('submit', (event) => {
   event.preventDefault();

@@ -5,7 +5,7 @@
 //   status ─► cluster ─► ring         data of /cluster
 //          ─► process ─► chart        data of /metrics, computed by metrics.js
 //          ─► events                  data of /events
-//          ─► segments                data of /segments/ and /sql/
+//          ─► segments ─► browse      data of /segments/ and /sql/, through data.js
 //   all    ─► dom                     elements and texts
 
 import { showCluster } from './cluster.js';

@@ -1,6 +1,7 @@
 //! `tako ctl`: commands for operators. A new one needs a module, a variant and an arm here, and a new
 //! docs/reference/commands.md (`command/reference.rs` writes it).
 
+mod activate;
 mod attach;
 mod backup;
 mod detach;
@@ -84,10 +85,16 @@ enum CtlCommand {
     /// Make, list, show, verify and delete backups
     #[command(alias = "snapshot")]
     Backup(backup::BackupCommandArgs),
-    /// Restore a whole cluster from the object store into a new root
+    /// Restore a whole cluster from the object store into a new root, or one segment into the running cluster
     Restore(restore::RestoreArgs),
     /// Verify stored data against its checksums
     Scrub(scrub::ScrubArgs),
+    /// After an upgrade, turn on the features whose data earlier releases cannot read
+    #[command(after_help = activate::ACTIVATE_HELP)]
+    Activate(activate::ActivateArgs),
+    /// Turn these features off and remove their data, before you go back to an earlier release
+    #[command(after_help = activate::DEACTIVATE_HELP)]
+    Deactivate(activate::ActivateArgs),
 }
 
 pub(crate) async fn run(args: CtlArgs) -> Result<ExitCode, Failure> {
@@ -111,5 +118,7 @@ pub(crate) async fn run(args: CtlArgs) -> Result<ExitCode, Failure> {
         CtlCommand::Backup(args) => backup::run(args).await,
         CtlCommand::Restore(args) => restore::run(args).await,
         CtlCommand::Scrub(args) => scrub::run(args).await,
+        CtlCommand::Activate(args) => activate::activate(args).await,
+        CtlCommand::Deactivate(args) => activate::deactivate(args).await,
     }
 }

@@ -1,7 +1,10 @@
 //! `tako ctl restore`: restores a whole cluster from the object store alone, into a new root.
 //!
 //! The configuration is restored too, with the necessary changes. It is published in the new root under the
-//! next number, so that nodes and coordinators that know the old one accept it.
+//! next number, so that nodes and coordinators that know the old one accept it. `restore/segment.rs` restores one
+//! segment into the running cluster instead.
+
+mod segment;
 
 use std::{
     hash::{BuildHasher as _, RandomState},
@@ -41,6 +44,7 @@ Examples:
   tako ctl restore --store s3://bucket/c1 --to s3://elsewhere/c1 --snapshot before-upgrade
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/trial --new-config trial.yaml
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/c1-128 --partitions 128 --clone
+  tako ctl restore --store s3://bucket/c1 --snapshot before-upgrade --segment shop
 
 Restores the newest step of every partition, or a named backup. The new root must be empty; it becomes
 a cluster with an id of its own. The journals of the old cluster's nodes are not read. Therefore, stop
@@ -50,7 +54,10 @@ Without --clone, the new root does not need the old one. With --clone, nothing i
 must be in one bucket, and the old root must be kept.
 
 The command counts and compares the records of both roots. Only then can the new root be used. If a
-restore was interrupted, repeat it with the same arguments. Exit codes: tako --help.";
+restore was interrupted, repeat it with the same arguments. Exit codes: tako --help.
+
+With --segment, the cluster keeps running, and only this segment is replaced by the one in the backup.
+That is an upload, so the segment's history can undo it.";
 
 /// Arguments of `tako ctl restore`.
 #[derive(Debug, Args)]
@@ -59,8 +66,8 @@ pub(super) struct RestoreArgs {
     #[command(flatten)]
     source: StoreArgs,
     /// The new root: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder
-    #[arg(long, value_name = "URL")]
-    to: String,
+    #[arg(long, value_name = "URL", required_unless_present = "segment")]
+    to: Option<String>,
     /// Restore this backup, instead of the newest steps
     #[arg(long, value_name = "NAME", value_parser = |text: &str| BackupName::new(text).map_err(|e| e.to_string()))]
     snapshot: Option<BackupName>,
@@ -80,6 +87,8 @@ pub(super) struct RestoreArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
+    #[command(flatten)]
+    one: segment::SegmentArgs,
 }
 
 fn power_of_two(text: &str) -> Result<u32, String> {
@@ -90,8 +99,9 @@ fn power_of_two(text: &str) -> Result<u32, String> {
 }
 
 pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
+    let Some(to) = &args.to else { return segment::run(&args).await };
     let source = args.source.open().await?;
-    let to = StoreSettings::url_of(&args.to)?;
+    let to = StoreSettings::url_of(to)?;
     let into = source.store.open_beside(&source.settings, &to)?;
     let backups = source.backups().await?;
     let backup = match &args.snapshot {
@@ -180,11 +190,12 @@ fn laid_out(config: Config, number: u64, before: Option<&Published>) -> Result<P
         .map_err(|error| Failure::new(error.kind(), error.to_string()))
 }
 
-/// Draws a random id for the new cluster, with 64 random bits in each half. Addresses in URLs keep the
-/// meaning that they have in the source cluster.
+/// Draws a random id for the new cluster. Addresses in URLs keep the meaning that they have in the source cluster,
+/// and settings keep their defaults.
 fn drawn_id(source: Option<ClusterId>) -> ClusterId {
     let half = || u128::from(RandomState::new().hash_one(std::process::id()));
-    ClusterId::drawn(half() << 64 | half(), source.is_some_and(ClusterId::plus_is_space))
+    let id = ClusterId::drawn(half() << 64 | half(), source.is_some_and(ClusterId::plus_is_space));
+    id.of_generation(source.map_or(0, ClusterId::generation))
 }
 
 /// The result of a restore, as it is shown.

@@ -31,7 +31,7 @@ pub(super) struct StoreArgs {
     config: Option<PathBuf>,
     /// Without --store and --config, the configuration of these coordinators names the store.
     #[command(flatten)]
-    named: ToAskArgs,
+    pub(super) named: ToAskArgs,
     #[command(flatten)]
     pub(super) tls: TlsArgs,
 }

@@ -18,7 +18,7 @@ use tako_types::ErrorKind;
 
 use crate::{
     command::{
-        coordinators::{CommonArgs, CoordinatorsArgs, reason},
+        coordinators::{CommonArgs, Coordinators, CoordinatorsArgs, View, reason},
         output::{Output, print, print_json},
     },
     failure::Failure,
@@ -179,6 +179,15 @@ impl AtArgs {
 }
 
 impl AtUrl {
+    pub(super) fn new(url: Option<String>, coordinators: CoordinatorsArgs) -> Self {
+        Self { url, coordinators }
+    }
+
+    /// Returns the coordinators and the configuration in force.
+    pub(super) async fn look(&self) -> Result<(Coordinators, View), Failure> {
+        CommonArgs { coordinators: self.coordinators.clone(), output: Output::Text }.look().await
+    }
+
     /// Returns the body of the answer to a GET.
     pub(super) async fn get(&self, path: &str) -> Result<Vec<u8>, Failure> {
         let answer = self.ask(Method::GET, path, |request| request).await?;
@@ -224,8 +233,7 @@ impl AtUrl {
             let url = if url.contains("://") { url.to_owned() } else { http.url(url) };
             return Ok((vec![url], None));
         }
-        let common = CommonArgs { coordinators: self.coordinators.clone(), output: Output::Text };
-        let (_, view) = common.look().await?;
+        let (_, view) = self.look().await?;
         let active = view.published.config.active_deployment();
         let addresses = active.nodes().filter_map(|node| node.http_address());
         Ok((addresses.map(|address| http.url(address)).collect(), view.published.cluster_id()))

@@ -79,7 +79,7 @@ impl Assistant<'_> {
             let sql = format!("SELECT name {TABLES} UNION SELECT c.name FROM (SELECT name {TABLES}) t, pragma_table_info(t.name) c");
             let segment = Connected::Named(self.segment.iter().cloned().collect());
             let mut names = Vec::new();
-            let _ = self.server.lines(self.server.query(&segment, &sql, None).timeout(NAMES_TIME), &mut |line| {
+            let _ = self.server.lines(self.server.query((&segment, ""), &sql, None).timeout(NAMES_TIME), &mut |line| {
                 names.extend(document(line)?[0].as_str().map(printable));
                 Ok(true)
             });

@@ -120,10 +120,10 @@ impl Server {
         self.http.at(method, format!("{}{path}", self.url))
     }
 
-    /// A request for a query that only reads, in the format `stream`.
+    /// A request for a query that only reads, in the format `stream`. `options` are empty, or begin with `&`.
     pub(super) fn query(
         &self,
-        connected: &Connected,
+        (connected, options): (&Connected, &str),
         sql: &str,
         reduce: Option<&str>,
     ) -> RequestBuilder {
@@ -132,7 +132,7 @@ impl Server {
             Connected::Matching(pattern, _) => (None, format!("&match={}", escaped(pattern))),
         };
         let body = json!({ "sql": sql, "reduce": reduce, "segments": segments });
-        self.request(Method::POST, &format!("/sql/?format=stream&timeout=1h{pattern}"))
+        self.request(Method::POST, &format!("/sql/?format=stream&timeout=1h{pattern}{options}"))
             .body(body.to_string())
     }
 

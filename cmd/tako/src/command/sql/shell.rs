@@ -1,6 +1,7 @@
 //! Carries out the shell's commands, and keeps its state: connected segments, format, last query.
 
 mod files;
+mod history;
 mod import;
 mod place;
 mod rows;
@@ -31,6 +32,8 @@ pub(super) struct Shell<'a> {
     args: &'a SqlArgs,
     is_interactive: bool,
     pub(super) connected: Connected,
+    /// The time or the mark that queries read; `None` for the present.
+    at: Option<String>,
     style: Style,
     /// The last query, and the script that reduced it.
     last: Option<(String, Option<String>)>,
@@ -59,6 +62,7 @@ impl<'a> Shell<'a> {
             args,
             is_interactive,
             connected,
+            at: None,
             style,
             last: None,
             transaction: None,
@@ -69,7 +73,7 @@ impl<'a> Shell<'a> {
     }
 
     pub(super) fn prompt(&self, name: &str) -> String {
-        let mode = if self.args.writable { "rw" } else { "ro" };
+        let mode = self.at.as_deref().unwrap_or(if self.args.writable { "rw" } else { "ro" });
         let open = if self.transaction.is_some() { "*" } else { "" };
         match self.connected.ids() {
             [] => format!("{name}> "),
@@ -152,12 +156,17 @@ impl<'a> Shell<'a> {
             }
             "FORMAT" => self.style = Style::from_str(rest, true).map_err(|_| usage("FORMAT"))?,
             "SHOW" => self.show(rest)?,
-            "REDUCE" | "INFILE" | "EXPORT" if rest.is_empty() => return Err(usage(&word)),
+            "AT" => self.read_at(rest)?,
+            "HISTORY" => self.history(rest)?,
+            "BRANCH" => self.branch(rest)?,
+            "RESTORE" => self.restore(rest)?,
+            "REDUCE" | "INFILE" | "EXPORT" | "MARK" if rest.is_empty() => return Err(usage(&word)),
             "REDUCE" => {
                 let sql = self.last_query()?.0.clone();
                 self.query(&sql, Some(rest))?;
                 self.last = Some((sql, Some(rest.to_owned())));
             }
+            "MARK" => self.mark(rest)?,
             "INFILE" => self.run_file(unquoted(rest))?,
             "EXPORT" => self.export(unquoted(rest))?,
             "IMPORT" => self.import(&words(rest))?,
@@ -277,7 +286,7 @@ impl<'a> Shell<'a> {
             return Err(usage(command));
         }
         let (method, option, done) = match command {
-            "SHRED" => (Method::DELETE, "", "deleted"),
+            "SHRED" => (Method::DELETE, "?purge", "deleted"),
             "PROMOTE" => (Method::POST, "?promote", "promoted"),
             _ => (Method::POST, "?release", "released"),
         };
@@ -325,6 +334,11 @@ impl<'a> Shell<'a> {
 
     fn written_segment(&self) -> Result<&str, Failure> {
         self.check_writable("anything but queries and the commands of HELP")?;
+        if self.at.is_some() {
+            return Err(Failure::invalid(
+                "the shell reads the past, which cannot be changed; AT NOW ends that",
+            ));
+        }
         self.one_segment()
     }
 

@@ -42,6 +42,7 @@ impl Session {
         let is_alike = |script: &&Script| {
             !script.is_read_only
                 && script.ignores_foreign_keys == first.ignores_foreign_keys
+                && script.bounds.quota_bytes == first.bounds.quota_bytes
                 && !self.may_count(&script.sql)
         };
         let scripts = &scripts[..scripts.iter().take_while(is_alike).count()];

@@ -37,7 +37,7 @@ pub(super) fn files(path: &str, value: &Value) -> Result<Files, ConfigError> {
 }
 
 /// Reads `off`, or a duration.
-fn every(path: &str, value: &Value) -> Result<Option<Duration>, ConfigError> {
+pub(super) fn every(path: &str, value: &Value) -> Result<Option<Duration>, ConfigError> {
     const FORMS: &str = "write off, or a time of 1s or more, such as 2m";
     if parse_bool(text(path, value)?) == Some(false) {
         return Ok(None);

@@ -85,7 +85,8 @@ impl Shell<'_> {
                 Some("csv") => Style::Csv,
                 Some("json") => Style::Raw,
                 _ => {
-                    let path = format!("/segments/{}", escaped(self.one_segment()?));
+                    let path =
+                        format!("/segments/{}?{}", escaped(self.one_segment()?), self.at_option());
                     let mut response = self.server.send(self.server.request(Method::GET, &path))?;
                     while let Some(piece) = self.server.piece(&mut response)? {
                         file.write_all(&piece).map_err(failed)?;
@@ -94,7 +95,8 @@ impl Shell<'_> {
                 }
             };
             let (sql, reduce) = self.last_query()?;
-            let request = self.server.query(&self.connected, sql, reduce.as_deref());
+            let request =
+                self.server.query((&self.connected, &self.at_option()), sql, reduce.as_deref());
             self.print(request, Printer::new(style, Screen::over(file)))
         };
         let saved = save().and_then(|()| fs::rename(&draft, &path).map_err(failed));

@@ -51,7 +51,10 @@ impl Shell<'_> {
     /// Runs a query on all connected segments.
     pub(super) fn query(&self, sql: &str, reduce: Option<&str>) -> Result<(), Failure> {
         self.some_segments()?;
-        self.print(self.server.query(&self.connected, sql, reduce), self.printer())
+        self.print(
+            self.server.query((&self.connected, &self.at_option()), sql, reduce),
+            self.printer(),
+        )
     }
 
     /// Runs a script on the one connected segment.

@@ -1,0 +1,259 @@
+//! Tests of signed tokens: what they open, which are refused, and their quotas.
+
+use std::{sync::Arc, time::Duration};
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use rcgen::{KeyPair, PKCS_ED25519};
+use ring::{hmac, signature::Ed25519KeyPair};
+use serde_json::{Value, json};
+use tako_gateway::{Access, GatewayOptions};
+use tako_types::{Clock as _, SystemClock};
+use tempfile::TempDir;
+
+use crate::{
+    access::{bearer, line},
+    common::{Answer, Place},
+};
+
+/// A node with the issuer `app`, whose prefix is `shop`.
+struct Host {
+    folder: TempDir,
+    access: Arc<Access>,
+    place: Place,
+    key: KeyPair,
+}
+
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&PKCS_ED25519).expect("a key")
+}
+
+fn entry(name: &str, key: &KeyPair, more: &str) -> String {
+    format!("{name}: {{prefix: shop, {more}keys: [{}]}}\n", json!(key.public_key_pem()))
+}
+
+/// The first two parts of a token for `shop1`. A claim of `changes` that is the text `none` is left out.
+fn unsigned(algorithm: &str, changes: &Value) -> String {
+    let exp = SystemClock.now_micros() / 1_000_000 + 600;
+    let mut claims = json!({"iss": "app", "sub": "shop1", "scope": "read write", "exp": exp});
+    let all = claims.as_object_mut().expect("claims");
+    all.extend(changes.as_object().expect("claims").clone());
+    all.retain(|_, value| value != "none");
+    [json!({"alg": algorithm, "typ": "JWT"}), claims]
+        .map(|it| BASE64_URL_SAFE_NO_PAD.encode(it.to_string()))
+        .join(".")
+}
+
+fn signed_by(key: &KeyPair, changes: &Value) -> String {
+    let text = unsigned("EdDSA", changes);
+    let pair = Ed25519KeyPair::from_pkcs8(key.serialized_der()).expect("a key");
+    format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(pair.sign(text.as_bytes())))
+}
+
+impl Host {
+    async fn new() -> Self {
+        let (folder, key) = (TempDir::new().expect("a folder"), new_key());
+        let [tokens, issuers] = ["tokens", "issuers"].map(|name| folder.path().join(name));
+        let text = line("root", "scopes: [admin]")
+            + &line("copies", "scopes: [read, write], prefixes: [copy]");
+        std::fs::write(&tokens, text).expect("written");
+        std::fs::write(&issuers, entry("app", &key, "") + &entry("slow", &key, "rate: 2, "))
+            .expect("written");
+        let access = Access::open_with(&tokens, Some(&issuers)).expect("issuers");
+        let place = Place::with(GatewayOptions {
+            access: Some(access.clone()),
+            ..GatewayOptions::default()
+        })
+        .await;
+        let host = Self { folder, access, place, key };
+        for id in ["shop1", "shop10"] {
+            assert_eq!(host.sql("root", id, "CREATE TABLE t (x)").await.status, 200);
+        }
+        host
+    }
+
+    fn token(&self, changes: &Value) -> String {
+        signed_by(&self.key, changes)
+    }
+
+    async fn sql(&self, token: &str, id: &str, sql: &str) -> Answer {
+        self.place.ask("POST", &format!("/sql/{id}"), &bearer(token), sql.as_bytes()).await
+    }
+
+    /// Sends statements as one request of a stream, which stays open.
+    async fn stream(&self, token: &str, id: &str, baton: &Value, statements: &[&str]) -> Answer {
+        let requests: Vec<_> =
+            statements.iter().map(|sql| json!({"type": "execute", "stmt": {"sql": sql}})).collect();
+        let body = json!({"baton": baton, "requests": requests}).to_string();
+        self.place
+            .ask("POST", &format!("/db/{id}/v2/pipeline"), &bearer(token), body.as_bytes())
+            .await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signed_token_opens_its_one_database_and_nothing_else() {
+    let host = Host::new().await;
+    let token = &host.token(&json!({}));
+    assert_eq!(host.sql(token, "shop1", "INSERT INTO t VALUES (1)").await.status, 200);
+    assert_eq!(host.sql(token, "shop1?at=-1ms", "SELECT 1").await.status, 200);
+    assert_eq!(
+        host.sql(token, "", r#"{"sql": "SELECT 1", "segments": ["shop1"]}"#).await.status,
+        200
+    );
+    assert_eq!(
+        host.sql(token, "", r#"{"sql": "SELECT 1", "segments": ["shop1", "shop10"]}"#).await.status,
+        403
+    );
+    for (method, path) in [
+        ("GET", "/sql/shop10?sql=SELECT+1"),
+        ("GET", "/sql/?prefix=shop1&sql=SELECT+1"),
+        ("GET", "/sql/?match=%5Eshop1$&sql=SELECT+1"),
+        ("POST", "/db/shop10/v2/pipeline"),
+        ("GET", "/segments/?prefix=shop1"),
+        ("PUT", "/segments/shop1"),
+        ("DELETE", "/segments/shop1"),
+        ("GET", "/values/shop1"),
+        ("POST", "/batch"),
+        ("GET", "/schemas/"),
+        ("GET", "/cluster"),
+    ] {
+        assert_eq!(host.place.ask(method, path, &bearer(token), b"").await.status, 403, "{path}");
+    }
+    let mut trough = crate::common::Client::to(host.place.trough[1]).await;
+    assert_eq!(
+        trough.ask("POST", "/?segment=shop1", &bearer(token), b"SELECT 1").await.status,
+        403
+    );
+    let reader = host.token(&json!({"scope": "read"}));
+    host.sql(&reader, "shop1", "DELETE FROM t").await.problem(403, "may only read");
+
+    // A renewed token continues the transaction.
+    let begun = host
+        .stream(token, "shop1", &Value::Null, &["BEGIN", "INSERT INTO t VALUES (2)"])
+        .await
+        .json();
+    let renewed = host.token(&json!({"jti": "2", "aud": "tako"}));
+    assert_eq!(host.stream(&renewed, "shop1", &begun["baton"], &["COMMIT"]).await.status, 200);
+    assert_eq!(
+        host.sql(&reader, "shop1", "SELECT count(*) FROM t").await.json()["rows"],
+        json!([[2]])
+    );
+
+    // The rate is that of the database, however many tokens there are.
+    host.place.clock.stop();
+    for (n, id, status) in
+        [(1, "shop1", 200), (2, "shop1", 200), (3, "shop1", 429), (4, "shop10", 200)]
+    {
+        let token = host.token(&json!({"iss": "slow", "sub": id, "jti": n.to_string()}));
+        assert_eq!(host.sql(&token, id, "SELECT 1").await.status, status, "{n}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_is_expired_foreign_unsigned_or_unclear_is_refused_with_the_cause() {
+    let host = Host::new().await;
+    let text = unsigned("HS256", &json!({}));
+    let tag =
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, host.key.public_key_raw()), text.as_bytes());
+    let signature =
+        host.token(&json!({"scope": "read"})).rsplit('.').next().expect("a signature").to_owned();
+    for (token, cause) in [
+        (host.token(&json!({"exp": 1_700_000_000})), "expired at 2023-11-14T22:13:20"),
+        (host.token(&json!({"exp": "none"})), "`exp`"),
+        (host.token(&json!({"exp": 1_900_000_000_000_u64})), "milliseconds"),
+        (host.token(&json!({"nbf": 9_000_000_000_u64})), "not valid yet"),
+        (host.token(&json!({"iss": "other"})), "issuer is not known"),
+        (host.token(&json!({"iss": "none"})), "`iss`"),
+        (host.token(&json!({"sub": "bank1"})), "prefix"),
+        (host.token(&json!({"aud": "mail"})), "`aud`"),
+        (host.token(&json!({"scope": "admin"})), "`scope`"),
+        (host.token(&json!({"quota_bytes": "1MB"})), "claim is wrong"),
+        (host.token(&json!({"quota_bytes": null})), "claim is wrong"),
+        (host.token(&json!({"create": "false"})), "claim is wrong"),
+        (signed_by(&new_key(), &json!({})), "fits no key"),
+        (format!("{}.{signature}", unsigned("EdDSA", &json!({}))), "fits no key"),
+        (format!("{}.", unsigned("none", &json!({}))), "no signature"),
+        (format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(tag)), "fits no key"),
+    ] {
+        host.sql(&token, "shop1", "INSERT INTO t VALUES (1)").await.problem(401, cause);
+    }
+    assert_eq!(
+        host.sql("root", "shop1", "SELECT count(*) FROM t").await.json()["rows"],
+        json!([[0]])
+    );
+    let branch = host.place.ask("PUT", "/segments/copy?from=shop1", &bearer("copies"), b"").await;
+    branch.problem(403, "may not read");
+    host.sql("root", "copy", "SELECT 1").await.problem(404, "no segment");
+
+    // A token that was verified before still expires, and ends with its key.
+    let (short, long) = (host.token(&json!({})), host.token(&json!({"exp": 9_000_000_000_u64})));
+    assert_eq!(host.sql(&short, "shop1", "SELECT 1").await.status, 200);
+    host.place.clock.skew(Duration::from_secs(601));
+    host.sql(&short, "shop1", "SELECT 1").await.problem(401, "expired");
+    let reload = |text: String| {
+        std::fs::write(host.folder.path().join("issuers"), text).expect("written");
+        host.access.reload_issuers()
+    };
+    assert!(reload(entry("app", &host.key, "") + "broken: {prefix: , keys: []}\n").is_err());
+    assert_eq!(host.sql(&long, "shop1", "SELECT 1").await.status, 200, "its issuer is unchanged");
+    assert!(reload(entry("app", &new_key(), "")).is_ok());
+    host.sql(&long, "shop1", "SELECT 1").await.problem(401, "fits no key");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_grows_only_within_its_quota_and_can_always_shrink() {
+    let host = Host::new().await;
+    let token = &host.token(&json!({"quota_bytes": 100_000}));
+    let insert = |bytes: u32| format!("INSERT INTO t VALUES (zeroblob({bytes}))");
+    assert_eq!(host.sql(token, "shop1", &insert(60_000)).await.status, 200);
+    host.sql(token, "shop1", &insert(60_000)).await.problem(413, "quota is 100000");
+    let alone = host.stream(token, "shop1", &Value::Null, &[&insert(60_000)]).await;
+    let begun = host.stream(token, "shop1", &Value::Null, &["BEGIN", &insert(60_000)]).await.json();
+    let commit = host.stream(token, "shop1", &begun["baton"], &["COMMIT"]).await;
+    for answer in [alone, commit] {
+        assert!(answer.text().contains("quota is 100000"), "{}", answer.text());
+    }
+    // Scripts with and without a quota share commits.
+    let large = insert(60_000);
+    let mixed = futures::future::join_all(
+        (0..12).map(|n| host.sql(if n % 3 == 0 { "root" } else { token }, "shop1", &large)),
+    )
+    .await;
+    assert!((0..).zip(&mixed).all(|(n, answer)| (answer.status == 200) == (n % 3 == 0)));
+    assert_eq!(
+        host.sql(token, "shop1", "DELETE FROM t WHERE rowid = 1").await.json()["changes"],
+        1
+    );
+    host.sql(token, "shop1", &insert(10_000)).await.problem(413, "quota");
+    assert_eq!(host.sql(token, "shop1", "DELETE FROM t").await.json()["changes"], 4);
+    assert_eq!(
+        host.sql(token, "shop1", &insert(60_000)).await.status,
+        200,
+        "free pages do not count"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_client_does_not_bring_a_deleted_database_back() {
+    let host = Host::new().await;
+    let token = &host.token(&json!({"create": false}));
+    assert_eq!(host.sql(token, "shop1", "INSERT INTO t VALUES (1)").await.status, 200);
+    let create = "CREATE TABLE u (x)";
+    for path in ["/segments/shop1", "/segments/shop1?purge"] {
+        assert_eq!(host.place.ask("DELETE", path, &bearer("root"), b"").await.status, 204);
+        host.sql(token, "shop1?schema=default", create).await.problem(404, "may not create");
+        host.sql("root", "shop1?create=off", create).await.problem(404, "may not create");
+        for statements in
+            [&[create][..], &["SELECT 1"], &["BEGIN", create], &["BEGIN", create, "COMMIT"]]
+        {
+            let answer = host.stream(token, "shop1", &Value::Null, statements).await;
+            assert!(
+                answer.status == 403 && answer.text().contains("may not create"),
+                "{}",
+                answer.text()
+            );
+        }
+        host.sql("root", "shop1", "SELECT 1").await.problem(404, "no segment");
+    }
+    assert_eq!(host.sql(&host.token(&json!({})), "shop1", create).await.status, 200);
+}

@@ -1,0 +1,107 @@
+//! `tako ctl activate` and `deactivate`: turns the features on and off whose data earlier releases cannot read.
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::Args;
+use reqwest::Method;
+use serde_json::json;
+use tako_types::config::{ClusterSettings, Config, format_duration};
+use tokio::time::sleep;
+
+use super::value::AtUrl;
+use crate::{
+    command::{
+        coordinators::{Coordinators, View},
+        migrate::orders::conflict,
+        output::{Output, print, print_json},
+    },
+    failure::Failure,
+};
+
+const ASK_EVERY: Duration = Duration::from_millis(200);
+/// Time for the removal of all history.
+const REMOVAL: Duration = Duration::from_secs(86_400);
+
+pub(super) const ACTIVATE_HELP: &str = "\
+A new cluster has these features from the start. In an upgraded one, this command sets segment_history: 1d.
+It refuses unless all nodes answer and run this release; upgrade the proxies too.
+
+Exit code 4: a node is not ready, or a migration runs.";
+
+pub(super) const DEACTIVATE_HELP: &str = "\
+Removes the history of all segments for good, and returns once earlier releases can read all data. All
+nodes must answer. If the command is interrupted, repeat it.";
+
+/// Arguments of both commands.
+#[derive(Debug, Args)]
+pub(super) struct ActivateArgs {
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    #[command(flatten)]
+    url: AtUrl,
+}
+
+pub(super) async fn activate(args: ActivateArgs) -> Result<ExitCode, Failure> {
+    let (coordinators, view) = args.url.look().await?;
+    let mut config = (*view.published.config).clone();
+    let window = match config.cluster.segment_history_of(view.published.cluster_id()) {
+        Some(window) => window,
+        None => *config.cluster.segment_history.insert(ClusterSettings::SEGMENT_HISTORY_DEFAULT),
+    };
+    publish(&coordinators, &view, &config).await?;
+    let window = format_duration(window);
+    match args.output {
+        Output::Json => print_json(&json!({ "segment_history": window }))?,
+        Output::Text => print(&format!("Active: segments keep their history for {window}."))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn deactivate(args: ActivateArgs) -> Result<ExitCode, Failure> {
+    let (coordinators, view) = args.url.look().await?;
+    let mut config = (*view.published.config).clone();
+    // Earlier coordinators refuse a file with the key, so it stays only where the default is on.
+    let is_off_by_default = view.published.cluster_id().is_some_and(|id| id.generation() == 0);
+    config.cluster.segment_history = (!is_off_by_default).then_some(Duration::ZERO);
+    publish(&coordinators, &view, &config).await?;
+    eprintln!("removing the history of all segments");
+    args.url.ask(Method::POST, "segments/?expire", |request| request.timeout(REMOVAL)).await?;
+    match args.output {
+        Output::Json => print_json(&json!({ "segment_history": "off" }))?,
+        Output::Text => {
+            print("Inactive: no segment has a history, and earlier releases can read all data.")?
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Puts a configuration in force, and waits until all nodes have it.
+async fn publish(coordinators: &Coordinators, view: &View, config: &Config) -> Result<(), Failure> {
+    if *config != *view.published.config {
+        if view.published.migration.is_some() {
+            return Err(conflict(
+                "a migration is in progress; wait for its end (tako migrate status --wait)".into(),
+            ));
+        }
+        coordinators.order(view, config).await?;
+    }
+    let (nodes, mut said) = (coordinators.nodes(), String::new());
+    for round in 0.. {
+        let document = coordinators.view().await?.published;
+        let standings = nodes.standings(&document).await;
+        let placed = document.nodes().filter(|node| document.rpc_address(&node.id).is_some());
+        let behind = placed.filter(|node| {
+            standings.get(&node.id).is_none_or(|it| it.epoch < document.epoch.number)
+        });
+        let behind = behind.map(|node| node.id.as_str()).collect::<Vec<_>>().join(", ");
+        if behind.is_empty() {
+            break;
+        } else if 25 < round && behind != said {
+            eprintln!("waiting until {behind} has the configuration");
+            said = behind;
+        }
+        sleep(ASK_EVERY).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,231 @@
+//! `tako schema apply`: runs numbered scripts on many segments, each script once.
+//!
+//! ```text
+//! scripts.rs: the folder ─► server.rs: which has each segment? ─► one segment ─► all others ─► ask again
+//! ```
+//! Invariant: a script and its row in the segment's table `tako_migrations` are one transaction, and that row is the
+//! only record. So a run can be killed and repeated, and two runs at once do no harm.
+
+mod scripts;
+mod server;
+
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    path::PathBuf,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+use clap::{Args, Subcommand};
+use futures::{StreamExt as _, future::ready, stream};
+use serde_json::json;
+use tako_types::ErrorKind;
+
+use self::{
+    scripts::Scripts,
+    server::{Applied, Server},
+};
+use super::{
+    output::{Output, print, print_json},
+    sql::printable,
+};
+use crate::{failure::Failure, security::AskArgs};
+
+/// A run starts no further segment after so many have failed.
+const FAILURES_MAX: usize = 10;
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+const AFTER_HELP: &str = "\
+Examples:
+  tako schema apply --prefix shop/ migrations
+  tako schema apply --segment shop/43 migrations      create one segment, or bring it up to date
+
+FOLDER has scripts such as 001_books.sql, or folders such as 20261121_books/migration.sql. Each script runs
+as one transaction, with foreign keys checked at its end. One segment goes first. The run stops if that
+one fails, or after ten failures. Repeat it to continue.
+
+Exit code 1: some segments have failed.";
+
+/// Arguments of `tako schema`.
+#[derive(Debug, Args)]
+pub(crate) struct SchemaArgs {
+    #[command(subcommand)]
+    command: SchemaCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum SchemaCommand {
+    /// Run the scripts that segments lack, in the order of their numbers
+    #[command(after_help = AFTER_HELP)]
+    Apply(ApplyArgs),
+}
+
+#[derive(Debug, Args)]
+struct ApplyArgs {
+    /// The folder of the scripts
+    #[arg(value_name = "FOLDER")]
+    folder: PathBuf,
+    /// Work on all segments whose ids begin with this
+    #[arg(long, value_name = "PREFIX", required_unless_present = "segment")]
+    prefix: Option<String>,
+    /// Work on this segment, and create it if it is missing
+    #[arg(long, value_name = "ID", conflicts_with = "prefix")]
+    segment: Option<String>,
+    /// Number of segments to work on at once
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
+    parallel: u16,
+    /// Only count the segments that lack scripts
+    #[arg(long)]
+    dry_run: bool,
+    /// HTTP address of a node or proxy
+    #[arg(short, long, env = "TAKO_URL", default_value = "localhost:8080")]
+    url: String,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// The state of a run.
+struct Run<'a> {
+    args: &'a ApplyArgs,
+    scripts: &'a Scripts,
+    server: &'a Server,
+    /// Segments that have all scripts by the last look, and those that lack some and have not failed.
+    current: usize,
+    behind: usize,
+    /// Segments that this run has brought up to date.
+    migrated: usize,
+    /// Ids with their errors.
+    failed: BTreeMap<String, String>,
+}
+
+pub(crate) async fn run(args: SchemaArgs) -> Result<ExitCode, Failure> {
+    let SchemaCommand::Apply(args) = &args.command;
+    let (scripts, server) = (&Scripts::read(&args.folder)?, &Server::new(&args.url, &args.ask)?);
+    let mut run =
+        Run { args, scripts, server, current: 0, behind: 0, migrated: 0, failed: BTreeMap::new() };
+    // Segments may be created or restored meanwhile. So only a look that finds nothing to do ends the run.
+    loop {
+        let behind = run.look().await?;
+        if behind.is_empty() || args.dry_run || run.must_stop() {
+            return run.report();
+        }
+        run.work_on(behind).await?;
+    }
+}
+
+impl Run<'_> {
+    /// The segments that lack scripts, each with the number of those that it has.
+    async fn look(&mut self) -> Result<Vec<(String, usize)>, Failure> {
+        let found = match &self.args.segment {
+            Some(id) => {
+                BTreeMap::from([(id.clone(), self.server.progress_of(id, self.scripts).await?)])
+            }
+            None => {
+                self.server
+                    .progress(self.args.prefix.as_deref().unwrap_or_default(), self.scripts)
+                    .await?
+            }
+        };
+        if found.is_empty() {
+            return Err(Failure::new(
+                ErrorKind::NotFound,
+                "no segment has this prefix; --segment ID creates one",
+            ));
+        }
+        let mut behind = Vec::new();
+        self.current = 0;
+        for (id, progress) in found {
+            match progress {
+                Ok(count) if count == self.scripts.count() => {
+                    self.failed.remove(&id);
+                    self.current += 1;
+                }
+                Ok(_) if self.failed.contains_key(&id) => {}
+                Ok(count) => behind.push((id, count)),
+                Err(error) => drop(self.failed.insert(id, error)),
+            }
+        }
+        self.behind = behind.len();
+        Ok(behind)
+    }
+
+    fn must_stop(&self) -> bool {
+        FAILURES_MAX <= self.failed.len()
+            || (self.migrated + self.current == 0 && !self.failed.is_empty())
+    }
+
+    async fn work_on(&mut self, behind: Vec<(String, usize)>) -> Result<(), Failure> {
+        let (all, mut done, mut told) = (behind.len(), 0, Instant::now());
+        let (server, scripts, may_create) =
+            (self.server, self.scripts, self.args.segment.is_some());
+        let goes_on = Cell::new(true);
+        let (first, others) = behind.split_at(1);
+        for some in [first, others] {
+            let mut results = stream::iter(some)
+                .take_while(|_| ready(goes_on.get()))
+                .map(async |(id, count)| {
+                    (id, migrate(server, scripts, (id, *count), may_create).await)
+                })
+                .buffer_unordered(self.args.parallel.into());
+            while let Some((id, result)) = results.next().await {
+                match result? {
+                    Ok(()) => self.migrated += 1,
+                    Err(error) => drop(self.failed.insert(id.clone(), error)),
+                }
+                goes_on.set(!self.must_stop());
+                done += 1;
+                if PROGRESS_EVERY <= told.elapsed() {
+                    told = Instant::now();
+                    eprintln!("{done} of {all} segments, {} failed", self.failed.len());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn report(&self) -> Result<ExitCode, Failure> {
+        let Self { current, behind, migrated, failed, .. } = self;
+        let newest = self.scripts.newest();
+        if self.args.output == Output::Json {
+            let counts = json!({ "newest": newest, "current": current, "migrated": migrated, "behind": behind, "failed": failed });
+            print_json(&counts)?;
+        } else {
+            for (id, error) in failed.iter().take(2 * FAILURES_MAX) {
+                eprintln!("{}", printable(&format!("segment {id}: {error}")));
+            }
+            let failed = failed.len();
+            print(&format!(
+                "segments at {newest}: {current} ({migrated} by this run); behind: {behind}; failed: {failed}"
+            ))?;
+        }
+        Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+}
+
+/// Runs the scripts after the first `count` on a segment. The outer error ends the run.
+async fn migrate(
+    server: &Server,
+    scripts: &Scripts,
+    (id, mut count): (&str, usize),
+    may_create: bool,
+) -> Result<Result<(), String>, Failure> {
+    while count < scripts.count() {
+        count = match server.apply(id, scripts, count, may_create).await? {
+            Applied::Done => count + 1,
+            Applied::Deleted => break,
+            Applied::Failed(error) => return Ok(Err(error)),
+            Applied::OutOfTurn => match server.progress_of(id, scripts).await? {
+                Ok(now) if now != count => now,
+                Ok(_) => {
+                    return Ok(Err("a script has changed the table tako_migrations".to_owned()));
+                }
+                Err(error) => return Ok(Err(error)),
+            },
+        };
+    }
+    Ok(Ok(()))
+}

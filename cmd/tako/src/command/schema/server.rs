@@ -1,0 +1,222 @@
+//! The requests of `tako schema apply` to a node or proxy. Each is safe to repeat, so they outlast a lost node.
+
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Method, StatusCode};
+use serde_json::Value;
+use tako_segments::Report;
+use tokio::time::sleep;
+
+use super::scripts::{APPLIED, Scripts};
+use crate::{command::coordinators::reason, failure::Failure, http::Http, security::AskArgs};
+
+/// Time for which a request is repeated while the cluster is unavailable.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(200);
+/// Longer than any query on many segments may take.
+const TIMEOUT: Duration = Duration::from_secs(3_700);
+const HAS_TABLE: &str = "SELECT count(*) FROM sqlite_schema WHERE name = 'tako_migrations'";
+
+/// The number of scripts that a segment has, or the reason why it can get no more.
+type Progress = Result<usize, String>;
+
+/// The result of one script on one segment.
+pub(super) enum Applied {
+    Done,
+    /// The segment has other scripts than was thought: by another run, or by a request that was repeated.
+    OutOfTurn,
+    Deleted,
+    Failed(String),
+}
+
+pub(super) struct Server {
+    http: Http,
+    url: String,
+    /// A server that has never answered is not waited for, because its address may be wrong.
+    has_answered: Cell<bool>,
+}
+
+/// The result of a query on many segments.
+#[derive(Default)]
+struct Values {
+    /// The one value of each segment.
+    found: BTreeMap<String, Value>,
+    report: Report,
+}
+
+fn escaped(text: &str) -> impl std::fmt::Display {
+    utf8_percent_encode(text, NON_ALPHANUMERIC)
+}
+
+impl Server {
+    pub(super) fn new(url: &str, ask: &AskArgs) -> Result<Self, Failure> {
+        let (http, url) = (Http::new(ask)?, url.trim().trim_end_matches('/'));
+        let url = if url.contains("://") { url.to_owned() } else { http.url(url) };
+        Ok(Self { http, url, has_answered: Cell::new(false) })
+    }
+
+    /// Sends SQL. Returns the body, or the status and the detail of an error that concerns the segment.
+    async fn post(
+        &self,
+        path: &str,
+        sql: &str,
+    ) -> Result<Result<String, (StatusCode, String)>, Failure> {
+        let (url, until) = (&self.url, Instant::now() + PATIENCE);
+        loop {
+            let request = self.http.at(Method::POST, format!("{url}/sql/{path}")).timeout(TIMEOUT);
+            let answer = async {
+                let answer = request.body(sql.to_owned()).send().await?;
+                self.has_answered.set(true);
+                Ok::<_, reqwest::Error>((answer.status(), answer.text().await?))
+            };
+            let trouble = match answer.await {
+                Ok((StatusCode::OK, body)) => return Ok(Ok(body)),
+                Ok((status, body)) => {
+                    let problem: Value = body.parse().unwrap_or_default();
+                    let detail = problem["detail"]
+                        .as_str()
+                        .map_or_else(|| status.to_string(), str::to_owned);
+                    match status.as_u16() {
+                        401 => {
+                            return Err(Failure::invalid(format!(
+                                "{detail}; give a token by --token-file or TAKO_TOKEN"
+                            )));
+                        }
+                        429 | 502 | 503 => detail,
+                        _ => return Ok(Err((status, detail))),
+                    }
+                }
+                Err(error) if self.has_answered.get() => reason(&error),
+                Err(error) => {
+                    let why = reason(&error);
+                    return Err(Failure::unavailable(format!(
+                        "cannot reach {url}: {why}; name a node or proxy with --url"
+                    )));
+                }
+            };
+            if until < Instant::now() {
+                return Err(Failure::unavailable(format!(
+                    "{url}: {trouble}; repeat the command to continue"
+                )));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// The progress of all segments with a prefix.
+    pub(super) async fn progress(
+        &self,
+        prefix: &str,
+        scripts: &Scripts,
+    ) -> Result<BTreeMap<String, Progress>, Failure> {
+        let Values { found: tables, report } = self.on_all(prefix, HAS_TABLE).await?;
+        // This query fails for the segments without the table.
+        let applied = match tables.values().any(|count| count == 1) {
+            true => self.on_all(prefix, APPLIED).await?.found,
+            false => BTreeMap::new(),
+        };
+        let mut all = BTreeMap::new();
+        for (id, count) in tables {
+            let progress = match applied.get(&id).and_then(Value::as_str) {
+                Some(applied) => scripts.count_in(applied),
+                None if count == 0 => Ok(0),
+                None => self.progress_of(&id, scripts).await?,
+            };
+            all.insert(id, progress);
+        }
+        for id in report.failed.into_iter().filter_map(|failed| failed.segment) {
+            all.insert(id.clone(), self.progress_of(&id, scripts).await?);
+        }
+        Ok(all)
+    }
+
+    /// Runs a query with one value on all segments with a prefix, until no segment is left out unnamed.
+    async fn on_all(&self, prefix: &str, sql: &str) -> Result<Values, Failure> {
+        let path = format!("?format=stream&timeout=1h&prefix={}", escaped(prefix));
+        let until = Instant::now() + PATIENCE;
+        loop {
+            let body =
+                self.post(&path, sql).await?.map_err(|(_, detail)| Failure::invalid(detail))?;
+            let trouble = match values_in(&body) {
+                Ok(values) if sql == APPLIED => return Ok(values),
+                Ok(values) => match values.report.failed.iter().find(|it| it.segment.is_none()) {
+                    Some(partition) => partition.error.clone(),
+                    None if values.report.failed.len() as u64 == values.report.failures => {
+                        return Ok(values);
+                    }
+                    None => format!("{} segments cannot be read", values.report.failures),
+                },
+                Err(error) => error,
+            };
+            if until < Instant::now() {
+                return Err(Failure::unavailable(format!(
+                    "{trouble}; repeat the command to continue"
+                )));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// The progress of one segment. A missing one has no scripts.
+    pub(super) async fn progress_of(
+        &self,
+        id: &str,
+        scripts: &Scripts,
+    ) -> Result<Progress, Failure> {
+        Ok(match self.post(&format!("{}?read", escaped(id)), APPLIED).await? {
+            Ok(body) => scripts.count_in(
+                body.parse::<Value>().unwrap_or_default()["rows"][0][0]
+                    .as_str()
+                    .unwrap_or_default(),
+            ),
+            Err((status, error))
+                if status == 404 || error.contains("no such table: tako_migrations") =>
+            {
+                Ok(0)
+            }
+            Err((_, error)) => Err(error),
+        })
+    }
+
+    /// Runs the script at a place.
+    pub(super) async fn apply(
+        &self,
+        id: &str,
+        scripts: &Scripts,
+        at: usize,
+        may_create: bool,
+    ) -> Result<Applied, Failure> {
+        let path = format!("{}?foreign_keys=off&create={may_create}", escaped(id));
+        Ok(match self.post(&path, &scripts.transaction(at)).await? {
+            Ok(_) => Applied::Done,
+            Err((StatusCode::NOT_FOUND, _)) if !may_create => Applied::Deleted,
+            Err((_, error)) => {
+                scripts.explain(at, &error).map_or(Applied::OutOfTurn, Applied::Failed)
+            }
+        })
+    }
+}
+
+/// Reads an answer in the format `stream`.
+fn values_in(body: &str) -> Result<Values, String> {
+    let (mut found, mut segment) = (BTreeMap::new(), String::new());
+    for line in body.lines() {
+        let mut line: Value =
+            line.parse().map_err(|error| format!("the answer is not Tako's ({error})"))?;
+        if line.is_array() {
+            found.insert(segment.clone(), line[0].take());
+        } else if let Some(id) = line["segment"].as_str() {
+            id.clone_into(&mut segment);
+        } else if let Some(error) = line["error"].as_str() {
+            return Err(error.to_owned());
+        } else if let Ok(report) = serde_json::from_value(line) {
+            return Ok(Values { found, report });
+        }
+    }
+    Err("the answer is incomplete".to_owned())
+}
