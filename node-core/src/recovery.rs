@@ -257,6 +257,7 @@ async fn refill_round(
                 intact,
                 "possible_loss: voting again, although too few other replicas have intact data"
             );
+            engine.note_loss(p, Some(engine.step(p)));
         }
         // Every promise of the lost folder that matters was also given by one of the replicas
         // asked.
@@ -289,7 +290,17 @@ async fn pull_all(
             puller_incarnation: engine.incarnation(),
         };
         let answer = replica_client.call(node, CALL_DEADLINE, request).await?;
-        let Response::Tail { incarnation, upto, step, state, entries, more, promised, .. } = answer
+        let Response::Tail {
+            incarnation,
+            upto,
+            step,
+            state,
+            entries,
+            more,
+            promised,
+            lost_after,
+            ..
+        } = answer
         else {
             return Err(RpcError::unexpected_response());
         };
@@ -298,6 +309,7 @@ async fn pull_all(
         } else if incarnation != folder {
             return Err(RpcError::new(ErrorKind::Conflict, "its data folder changed"));
         }
+        engine.note_loss(p, lost_after);
         pulled += entries.len();
         let keys = entries.into_iter().map(|entry| entry.key).collect();
         overtaken |= fetch_into(replica_client, engine, p, node, keys).await?;

@@ -182,6 +182,7 @@ impl Replica {
                     entries: page.entries,
                     more: page.more,
                     promised,
+                    lost_after: self.engine.lost_after(partition),
                 })
             }
             Request::Fetch { partition, keys } => {
@@ -208,6 +209,19 @@ impl Replica {
                 // Boxed for the same reason as Audit below.
                 let listed = Box::pin(self.engine.list(partition, &query)).await;
                 Ok(Response::List(listed.map_err(rpc_error)?))
+            }
+            Request::ListMany { partitions, query } => {
+                self.owned_all(partitions.all())?;
+                self.not_stale(epoch)?;
+                let listed = Box::pin(self.engine.list_many(&partitions, &query)).await;
+                Ok(Response::ListMany(listed.map_err(rpc_error)?))
+            }
+            Request::Changes(query) => {
+                self.owned_all(query.positions.iter().map(|(p, _)| *p))?;
+                self.not_stale(epoch)?;
+                Ok(Response::Changes(
+                    Box::pin(self.engine.changes(query)).await.map_err(rpc_error)?,
+                ))
             }
             Request::Audit { partition, step, held } => {
                 self.exists(partition)?;
@@ -276,10 +290,13 @@ impl Replica {
     /// Accepts a partition if this node may hold records of it. Clients' requests go only to those
     /// replicas that the configuration names for them.
     pub(crate) fn owned(&self, p: PartitionId) -> Result<(), RpcError> {
-        let current = self.config.current();
-        if current.has(p) && current.placement(p).holders.contains(self.engine.node()) {
-            return Ok(());
-        }
+        self.owned_all([p].into_iter())
+    }
+
+    fn owned_all(&self, mut all: impl Iterator<Item = PartitionId>) -> Result<(), RpcError> {
+        let (current, me) = (self.config.current(), self.engine.node());
+        let is_other = |p: &_| !current.has(*p) || !current.placement(*p).holders.contains(me);
+        let Some(p) = all.find(is_other) else { return Ok(()) };
         let text = format!("{} is no replica of partition {p}", self.engine.node());
         Err(RpcError::new(ErrorKind::Invalid, text))
     }

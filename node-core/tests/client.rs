@@ -175,3 +175,19 @@ async fn without_a_configuration_there_is_no_client_and_the_reason_is_told() {
     assert!(matches!(error, ConnectError::Configuration(_)));
     assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_reports_writes_and_deletions_and_goes_on_from_its_cursor() {
+    let cluster = Cluster::started(&one_bucket(3), &THREE).await;
+    let (client, wait) = (client(&cluster).await, Duration::from_secs(60));
+    client.put("other", "v").await.expect("written");
+    let mut watch = client.watch("a/", None).await.expect("a watch");
+    let (changed, version) = tokio::join!(watch.next(wait), client.put("a/1", "four"));
+    let changed = changed.expect("changes").remove(0);
+    assert_eq!((&changed.key[..], changed.is_deleted), (&b"a/1"[..], false));
+    assert_eq!((changed.stat.version, changed.stat.value_bytes), (version.expect("written"), 4));
+    client.delete("a/1").await.expect("deleted");
+    let mut again = client.watch("a/", Some(&watch.cursor())).await.expect("a watch");
+    assert!(again.next(wait).await.expect("changes")[0].is_deleted);
+    assert!(matches!(client.watch("a/", Some("x")).await, Err(ClientError::Invalid(_))));
+}

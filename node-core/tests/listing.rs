@@ -40,9 +40,8 @@ fn expected(count: usize) -> Vec<String> {
     (0..count).map(|n| format!("k{n:03}")).collect()
 }
 
-/// Writes to all three replicas, because a listing asks a single one.
 async fn write_all(serving: &QuorumClient, write: Write) {
-    serving.put(&Write { w: Some(3), ..write }, DEADLINE).await.expect("written");
+    serving.put(&write, DEADLINE).await.expect("written");
 }
 
 async fn put_all(serving: &QuorumClient, names: &[String]) {
@@ -157,4 +156,25 @@ async fn a_replica_that_recovers_says_that_it_does_not_vote() {
     let p = crate::common::key("k000").partition(2);
     eventually("its view is open", async || engine.list(p, &query).await.is_ok()).await;
     assert!(!engine.list(p, &query).await.expect("open").voting);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_away_lists_what_it_missed_at_once() {
+    let mut cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
+    cluster.fill("n1", 3, "v").await;
+    cluster.crash("n3").await;
+    write_all(cluster.serving("n1"), tombstone("k0")).await;
+    // Now only the snapshot has this tombstone, and the tail of n3 has the value.
+    for p in (0..4).map(PartitionId) {
+        cluster.node("n1").snapshotter.step_here(p).await.expect("a step");
+    }
+    write_all(cluster.serving("n1"), tombstone("k1")).await;
+    write_all(cluster.serving("n1"), write("k9", "v")).await;
+    cluster.start("n3").await;
+    for through in ["n3", "n1", "n2"] {
+        cluster.serves(through).await;
+        for _ in 0..3 {
+            assert_eq!(names(cluster.serving(through), list("", None), 9).await, ["k2", "k9"]);
+        }
+    }
 }

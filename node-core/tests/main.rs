@@ -11,6 +11,7 @@ mod cut_short;
 mod draining;
 mod epochs;
 mod faults;
+mod feed;
 mod groups;
 mod healing;
 mod health;

@@ -14,6 +14,7 @@
 pub mod backup;
 mod cache;
 mod census;
+mod changes;
 mod clock;
 mod compact;
 mod compaction_pause;
@@ -25,6 +26,7 @@ mod filter;
 pub mod fuzz;
 mod grace;
 mod hybrid;
+mod listed;
 mod maintain;
 mod merge;
 mod merge_memory;
@@ -41,8 +43,10 @@ mod tables;
 mod upkeep;
 mod writer;
 
+pub use changes::{ChangeBlock, Changed, StepChanges};
 pub use error::SnapshotError;
 pub use file_cache::{CachedFiles, FILE_BLOCK_BYTES};
+pub use listed::Listed;
 pub use maintain::Rest;
 pub use merge::MergeFn;
 pub use merge_memory::writing_bytes;

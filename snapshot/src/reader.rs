@@ -17,11 +17,13 @@ use slatedb::{
 };
 use tako_budget::Share;
 use tako_types::{PartitionId, RecordStat, limits::STORE_DEADLINE};
+use tokio::sync::OnceCell;
 
 use crate::{
-    Checkpoint, DueRow, Meta, SnapshotError,
+    Checkpoint, DueRow, Meta, SnapshotError, changes,
     copies::OpenState,
     hybrid::keeping,
+    listed::Chunks,
     rows::{LISTING, ListRange, META_KEY, RECORDS, client_key, decode_stat},
     snapshots::{Shared, Through, bounded},
     tables::Tables,
@@ -63,6 +65,8 @@ pub struct PartitionReader {
     checkpoint: Checkpoint,
     l0_tables: usize,
     pub(crate) table_bytes: u64,
+    pub(crate) chunks: Chunks,
+    pub(crate) changes: OnceCell<Option<changes::State>>,
     /// Protects the copies of this state's tables from deletion.
     _copies: Option<Arc<OpenState>>,
 }
@@ -81,6 +85,8 @@ impl PartitionReader {
             db: Some(Arc::new(db)),
             tables: Tables::of(shared, partition, &manifest),
             meta: Meta::default(),
+            chunks: Chunks::default(),
+            changes: OnceCell::new(),
             checkpoint: Checkpoint { manifest: manifest.id(), ..checkpoint },
             l0_tables: manifest.l0().len(),
             _copies: shared.copies.use_all(&shared.db_path(partition), &manifest),
@@ -236,24 +242,33 @@ impl PartitionReader {
         self.listing_rows((after.map_or_else(first, Bound::Excluded), end), limit).await
     }
 
-    async fn listing_rows(
+    /// The first rows of a short range. The flag is true if there may be more.
+    pub(crate) async fn rows(
         &self,
         rows: (Bound<Bytes>, Bound<Bytes>),
         limit: usize,
-    ) -> Result<(Vec<(Bytes, RecordStat)>, bool), SnapshotError> {
+    ) -> Result<(Vec<(Bytes, Bytes)>, bool), SnapshotError> {
         let db = self.db()?;
-        let (rows, more) = bounded(STORE_DEADLINE, async {
+        bounded(STORE_DEADLINE, async {
             if let Some(tables) = &self.tables {
                 match tables.rows(&self.shared, db, rows.clone(), limit).await {
                     Ok(found) => return Ok(found),
-                    Err(error) => tracing::debug!(%error, "SlateDB is asked for a listing"),
+                    Err(error) => tracing::debug!(%error, "SlateDB is asked for a range"),
                 }
             }
             let options = ScanOptions { cache_blocks: true, ..ScanOptions::default() };
             let page = page(db.scan_with_options(rows, &options).await?, limit).await?;
             Ok((page.rows, page.more))
         })
-        .await?;
+        .await
+    }
+
+    pub(crate) async fn listing_rows(
+        &self,
+        rows: (Bound<Bytes>, Bound<Bytes>),
+        limit: usize,
+    ) -> Result<(Vec<(Bytes, RecordStat)>, bool), SnapshotError> {
+        let (rows, more) = self.rows(rows, limit).await?;
         let listed = |(row, stat): (Bytes, Bytes)| match decode_stat(&stat) {
             Some(stat) => Ok((row, stat)),
             None => Err(SnapshotError::Corrupt("a listing row's value".to_owned())),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 0  record       stored under the key that replicas use; not interpreted here
-//! 1  meta, due    the meta row, and the due rows in order of time
+//! 1  own rows     the change rows (`changes.rs`), the due rows in order of time, and the meta row
 //! 2  listing      in order of namespace and client key, whatever the key's hash
 //! ```
 //!
@@ -29,18 +29,21 @@ pub(crate) const LISTING: u8 = 2;
 /// First byte of the value of a listing row: its format.
 const STAT_FORMAT: u8 = 1;
 /// Format, version, kind, expiry, length.
-const STAT_BYTES: usize = 1 + 16 + 1 + 8 + 8;
+pub(crate) const STAT_BYTES: usize = 1 + 16 + 1 + 8 + 8;
 /// First byte, namespace.
-const LISTING_PREFIX_BYTES: usize = 2;
+pub(crate) const LISTING_PREFIX_BYTES: usize = 2;
 /// Offset of namespace and client key in a record's key.
 const NAMESPACE_FROM: usize = 3;
 
 /// The meta row's key.
 pub(crate) const META_KEY: &[u8] = &[OWN_ROWS, META];
 
-/// True for records and the meta row, which are read by key. All other rows are read as ranges.
+/// The key of the change rows' state, and the prefix of the others.
+pub(crate) const CHANGES_KEY: &[u8] = &[OWN_ROWS, b'c'];
+
+/// True for the rows that are read by key. All other rows are read as ranges.
 pub(crate) fn is_looked_up(row: &[u8]) -> bool {
-    row.first() == Some(&RECORDS) || row == META_KEY
+    row.first() == Some(&RECORDS) || row == META_KEY || row == CHANGES_KEY
 }
 
 /// A record to check at a given time, because a tombstone's grace ends then or the record expires.
@@ -107,6 +110,16 @@ impl ListRange {
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix) && self.after.as_ref().is_none_or(|after| &after[..] < key)
+    }
+
+    /// The smallest listing row that the range may have.
+    #[must_use]
+    pub fn first_row(&self) -> Bytes {
+        let start = [LISTING, self.namespace];
+        match self.after.as_ref().filter(|after| **after >= self.prefix) {
+            Some(after) => [&start[..], after, &[0]].concat().into(),
+            None => [&start[..], &self.prefix].concat().into(),
+        }
     }
 
     /// The range of rows; `None` if it is empty.

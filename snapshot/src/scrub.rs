@@ -18,10 +18,10 @@ use tako_budget::{Share, Stage};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
-    Checkpoint, DueRow, Meta, SnapshotError,
+    Checkpoint, DueRow, Meta, SnapshotError, changes,
     merge_memory::{check_fits, scanning_bytes, sources_of},
     reader::close,
-    rows::{DUE_VALUE, LISTING, META_KEY, RECORDS, decode_stat, listed_key},
+    rows::{CHANGES_KEY, DUE_VALUE, LISTING, META_KEY, RECORDS, decode_stat, listed_key},
     snapshots::{Shared, Through, bounded},
 };
 
@@ -299,6 +299,12 @@ fn behind(from: &Bound<Bytes>, first_hash: u32, stride: u32) -> (Bytes, bool) {
 fn check_own(key: &Bytes, value: Bytes) -> Result<(), String> {
     if key.as_ref() == META_KEY {
         return Meta::decode(value).map(drop);
+    }
+    if key.starts_with(CHANGES_KEY) {
+        return match changes::is_sound(key, value) {
+            true => Ok(()),
+            false => Err("a change row cannot be decoded".to_owned()),
+        };
     }
     if key.first() == Some(&LISTING) {
         return match (listed_key(key), decode_stat(&value)) {

@@ -54,6 +54,8 @@ pub struct SnapshotOptions {
     pub partitions_log2: u32,
     /// Memory for blocks of all partitions. A fifth of it is for filters and indexes.
     pub cache_memory_bytes: usize,
+    /// Merged listing rows take what filters and indexes leave of this.
+    pub listing_bytes: usize,
     /// Memory that filters and indexes may take if that fifth is less. They need about 6 bytes per record. A
     /// read of a key that is not in memory needs all of them.
     pub metadata_bytes: usize,
@@ -88,6 +90,7 @@ impl Default for SnapshotOptions {
         Self {
             partitions_log2: tako_types::limits::PARTITIONS_DEFAULT.ilog2(),
             cache_memory_bytes: 256 << 20,
+            listing_bytes: 64 << 20,
             metadata_bytes: 64 << 20,
             cache_disk: None,
             compress: false,
@@ -147,6 +150,7 @@ pub(crate) struct Shared {
     /// Stops the task that copies tables.
     copying: CancellationToken,
     pub(crate) tables: KnownTables,
+    pub(crate) chunk_bytes: Arc<std::sync::atomic::AtomicUsize>,
     /// Owns every background task: maintenance and the closing of dropped handles.
     pub(crate) tasks: TaskTracker,
     pub(crate) closing: CancellationToken,
@@ -198,6 +202,7 @@ impl Snapshots {
             let closing = CancellationToken::new();
             let shared = Shared {
                 store,
+                chunk_bytes: Arc::default(),
                 options,
                 wall: clock,
                 merge_fn: merge,
@@ -311,7 +316,13 @@ impl Snapshots {
     /// Memory that filters, indexes and the hybrid cache take.
     #[must_use]
     pub fn metadata_bytes(&self) -> usize {
-        self.shared.tables.bytes() + self.shared.hybrid().map_or(0, Hybrid::memory_bytes)
+        self.shared.metadata_bytes()
+    }
+
+    /// Memory that merged listing rows take.
+    #[must_use]
+    pub fn listing_bytes(&self) -> usize {
+        self.shared.chunk_bytes.load(Ordering::Relaxed)
     }
 
     /// Bytes of the disk that the hybrid cache has; 0 while it is closed.
@@ -385,6 +396,10 @@ impl Drop for Shared {
 }
 
 impl Shared {
+    pub(crate) fn metadata_bytes(&self) -> usize {
+        self.tables.bytes() + self.hybrid().map_or(0, Hybrid::memory_bytes)
+    }
+
     /// Starts the task that keeps a hybrid cache open at its size.
     pub(crate) fn share_disk(self: &Arc<Self>, copies: Arc<Copies>) {
         let (all, node) = (self.options.metadata_bytes, Arc::downgrade(self));

@@ -1,5 +1,5 @@
-//! Writes steps. A step is one batch of records, their listing rows, due rows and the meta row, committed by
-//! one manifest.
+//! Writes steps. A step is one batch of records, their listing, due and change rows and the meta row,
+//! committed by one manifest.
 //!
 //! Invariant: a step is visible completely or not at all, and its meta row describes exactly that step. The
 //! commit point is the manifest that the checkpoint names; SlateDB's writer epoch fences it.
@@ -26,12 +26,12 @@ use tako_types::{PartitionId, RecordStat, StoredKey, Version, limits::STORE_DEAD
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Checkpoint, Coverage, DueRow, Meta, SnapshotError,
+    Checkpoint, Coverage, DueRow, Meta, SnapshotError, StepChanges, changes,
     clock::{StoreClock, floor_millis},
     filter,
     maintain::{Maintenance, Rest},
     reader::due_rows,
-    rows::{DUE_VALUE, META_KEY, RECORDS, encode_stat, listing_key},
+    rows::{CHANGES_KEY, DUE_VALUE, META_KEY, RECORDS, encode_stat, listing_key},
     settings,
     snapshots::{CACHE_ID, Shared, bounded, opening},
 };
@@ -82,6 +82,8 @@ pub struct StepInput {
     pub coverage: Coverage,
     /// At or above the version of every record in `rows`.
     pub highest: Version,
+    /// The keys for the feed. With `None`, the step deletes all change rows.
+    pub changes: Option<StepChanges>,
 }
 
 /// A committed step.
@@ -110,6 +112,7 @@ pub struct PartitionWriter {
     partition: PartitionId,
     db: Option<Arc<Db>>,
     meta: Meta,
+    changes: Option<changes::State>,
     failed: AtomicBool,
     caches_records: bool,
     maintenance: Maintenance,
@@ -146,6 +149,7 @@ impl PartitionWriter {
             partition,
             db: Some(Arc::new(db)),
             meta: Meta::default(),
+            changes: None,
             failed: AtomicBool::new(false),
             caches_records,
             is_hurried,
@@ -153,7 +157,15 @@ impl PartitionWriter {
         if let Some(row) = writer.get(&Bytes::from_static(META_KEY)).await? {
             writer.meta = Meta::decode(row).map_err(SnapshotError::Corrupt)?;
         }
+        let state = writer.get(&Bytes::from_static(CHANGES_KEY)).await?;
+        writer.changes = state.map(changes::State::decode).transpose()?;
         Ok(writer)
+    }
+
+    /// True if the last committed step left any change rows.
+    #[must_use]
+    pub fn has_changes(&self) -> bool {
+        self.changes.is_some()
     }
 
     /// The meta row of the last committed step.
@@ -189,9 +201,10 @@ impl PartitionWriter {
     /// # Errors
     /// [`SnapshotError::Fenced`] if another writer took over. After any error except
     /// [`SnapshotError::Invalid`] the outcome is unknown: drop this writer and open another.
-    pub async fn step(&mut self, input: StepInput) -> Result<Committed, SnapshotError> {
+    pub async fn step(&mut self, mut input: StepInput) -> Result<Committed, SnapshotError> {
+        let changes = input.changes.take();
         let batch = self.batch(input, false)?;
-        self.commit(batch).await
+        self.commit(batch, changes).await
     }
 
     /// [`Self::step`] for keys that are not in this database yet. All records are plain puts, whatever their
@@ -201,23 +214,27 @@ impl PartitionWriter {
     /// As [`Self::step`].
     pub(crate) async fn load(&mut self, input: StepInput) -> Result<Committed, SnapshotError> {
         let batch = self.batch(input, true)?;
-        self.commit(batch).await
+        self.commit(batch, None).await
     }
 
     fn commit(
         &mut self,
-        (batch, meta): (WriteBatch, Meta),
+        (mut batch, meta): (WriteBatch, Meta),
+        changes: Option<StepChanges>,
     ) -> BoxFuture<'_, Result<Committed, SnapshotError>> {
         Box::pin(async move {
             let db = self.db()?;
             let lifetime = Some(self.shared.options.lease);
             let options = CheckpointOptions { lifetime, ..CheckpointOptions::default() };
             self.failed.store(true, Ordering::Relaxed);
-            let made = bounded(self.shared.options.step_deadline, async {
+            let before = self.changes;
+            let (made, changes) = bounded(self.shared.options.step_deadline, async {
+                let changes = changes::write((&db, &mut batch), before, meta.step, changes).await?;
                 db.write(batch).await?;
-                Ok(db.create_checkpoint(CheckpointScope::All, &options).await?)
+                Ok((db.create_checkpoint(CheckpointScope::All, &options).await?, changes))
             })
             .await?;
+            self.changes = changes;
             self.failed.store(false, Ordering::Relaxed);
             self.meta = meta.clone();
             self.maintenance.on_step(made.id, self.shared.wall.now_micros());

@@ -273,6 +273,36 @@ test('the tables, rows and history of a segment can be browsed, also after its d
   }
 });
 
+test('keys can be browsed by prefix, and their texts stay texts', async () => {
+  const name = (n) => `<b>&+%/${String(n).padStart(2, '0')}`;
+  const value = (n) => (n === 1 ? 'x'.repeat(20_000) : `<i>${n}`);
+  const puts = Array.from({ length: 60 }, (_, n) => JSON.stringify({ op: 'put', key: name(n), value: value(n) }));
+  await (await fetch(`${cluster.http.p1}/batch`, { method: 'POST', body: puts.join('\n') })).text();
+  for (const [viewport, picture] of [[WIDE, 'keys'], [PHONE, 'keys-phone']]) {
+    const view = await open(`${cluster.http.p1}/`, viewport, 'light');
+    const { page } = view;
+    const says = (hasText) => page.locator('#keys-state', { hasText }).waitFor();
+    const press = (hasText) => page.locator('#keys button', { hasText }).click();
+    const column = (place) => page.locator(`#keys-rows tbody ${place}`).allTextContents();
+    await page.fill('#keys-prefix', 'no such key');
+    await press('List');
+    await says('No keys.');
+    await page.fill('#keys-prefix', '<b>&+%/');
+    await press('List');
+    await says('Keys 1 to 50.');
+    assert.deepEqual((await column('td:nth-child(2)')).slice(0, 2), ['<i>0', 'not shown']);
+    await press('Next keys');
+    await says('Keys 51 to 60.');
+    assert.equal((await column('th'))[0], name(50));
+    assert.equal(await page.locator('#keys :is(b, i)').count(), 0);
+    assert.deepEqual(await beyond(page), []);
+    await shot(view, picture);
+    await press('Previous keys');
+    await says('Keys 1 to 50.');
+    await closed(view);
+  }
+});
+
 test('nothing scrolls sideways but what is made to, and every text has contrast', async () => {
   for (const [name, { page }] of Object.entries(views)) {
     const [wide, inner] = await page.evaluate(() => [

@@ -153,6 +153,11 @@ impl EventLog {
         self.closed.cancel();
     }
 
+    /// Is cancelled by [`Self::close`], when the process stops.
+    pub(crate) fn closing(&self) -> CancellationToken {
+        self.closed.child_token()
+    }
+
     fn held(&self) -> MutexGuard<'_, Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -2,7 +2,7 @@
 //!
 //! | such a page could | the guard |
 //! |---|---|
-//! | send a write, or open a WebSocket | refuses it by its `Origin`, unless the port requires a token |
+//! | send a write, or open a WebSocket | refuses it by its `Origin`, unless the port requires a token or `cors.rs` allows the origin |
 //! | point its own name at this machine (DNS rebinding), and then also read | refuses the name in `Host` |
 //! | be stored as a value, and run with the port's origin | puts every answer in a sandbox |
 //!
@@ -11,7 +11,7 @@
 //! Invariant: the guard sees a request before any route does, and reads only its head.
 
 use std::{
-    future::{Ready, ready},
+    future::ready,
     net::{Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
@@ -24,12 +24,12 @@ use axum::{
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse as _, Response},
 };
-use futures::future::{Either, MapOk, TryFutureExt as _};
+use futures::future::{BoxFuture, Either, FutureExt as _, MapOk, TryFutureExt as _};
 use hyper::{body::Incoming, service::Service};
 use tako_node_core::configuration::ConfigCell;
 use tako_types::ClusterId;
 
-use crate::{http::Problem, trough::names_segment_by_host};
+use crate::{cors, http::Problem, trough::names_segment_by_host};
 
 /// The header in which a client may name the cluster that its request is meant for.
 pub const CLUSTER_HEADER: &str = "x-tako-cluster";
@@ -101,6 +101,13 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
+    /// The request's origin, if `cors_origins` has it.
+    fn allowed_origin<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
+        let origin = request.headers().get(header::ORIGIN)?;
+        let current = self.config.as_ref()?.current();
+        current.config.cluster.cors_origins.iter().any(|it| it == origin).then(|| origin.clone())
+    }
+
     fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         let headers = request.headers();
         let origin = || headers.get(header::ORIGIN);
@@ -128,7 +135,9 @@ impl Guard {
         if self.needs_token || only_reads {
             return Ok(());
         }
-        let Some(origin) = origin() else { return Ok(()) };
+        let Some(origin) = origin().filter(|_| self.allowed_origin(request).is_none()) else {
+            return Ok(());
+        };
         let site = origin.to_str().ok().and_then(|text| Some(text.split_once("://")?.1));
         let own = headers.get(header::HOST).and_then(|host| host.to_str().ok());
         if site.zip(own).is_some_and(|(site, own)| site.eq_ignore_ascii_case(own)) {
@@ -166,16 +175,25 @@ type Finish = fn(Response) -> Response;
 
 impl<S> Service<Request<Incoming>> for Guarded<S>
 where
-    S: Service<Request<Incoming>, Response = Response>,
+    S: Service<
+            Request<Incoming>,
+            Response = Response,
+            Future: Send + 'static,
+            Error: Send + 'static,
+        >,
 {
     type Response = Response;
     type Error = S::Error;
-    type Future = MapOk<Either<S::Future, Ready<Result<Response, S::Error>>>, Finish>;
+    type Future = MapOk<Either<S::Future, BoxFuture<'static, Result<Response, S::Error>>>, Finish>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let answer = match self.0.check(&request) {
-            Ok(()) => Either::Left(self.1.call(request)),
-            Err(problem) => Either::Right(ready(Ok(problem.into_response()))),
+        let answer = match (self.0.check(&request), self.0.allowed_origin(&request)) {
+            (Ok(()), None) => Either::Left(self.1.call(request)),
+            (Ok(()), Some(origin)) => Either::Right(match cors::preflight(&request) {
+                Some(answer) => ready(Ok(cors::shared(answer, origin))).boxed(),
+                None => self.1.call(request).map_ok(|answer| cors::shared(answer, origin)).boxed(),
+            }),
+            (Err(problem), _) => Either::Right(ready(Ok(problem.into_response())).boxed()),
         };
         answer.map_ok(sandboxed as Finish)
     }

@@ -12,6 +12,8 @@
 //! Calls: tako-node-core, tako-segments. Called by: cmd/tako.
 
 mod access;
+mod cors;
+mod delete_all;
 mod events;
 mod failed_writes;
 mod guard;
@@ -115,6 +117,8 @@ pub struct Gateway {
     segments: Arc<Segments>,
     readiness: http::Readiness,
     spool: spool::Spool,
+    /// Places for requests that wait for changes.
+    watchers: Arc<tokio::sync::Semaphore>,
 }
 
 /// Longest head of a request, and longest piece of a body that is read at once. It bounds the
@@ -132,7 +136,10 @@ impl Gateway {
     pub fn new(serving: Arc<QuorumClient>, options: GatewayOptions) -> Arc<Self> {
         let spool = spool::Spool::new(options.spool.clone());
         let segments = options.segments.clone().unwrap_or_else(|| Segments::new(None));
-        Arc::new(Self { serving, options, segments, readiness: http::Readiness::default(), spool })
+        // The other connections are for the writes that watchers wait for.
+        let watchers = Arc::new(tokio::sync::Semaphore::new(options.connections_max / 4 * 3));
+        let readiness = http::Readiness::default();
+        Arc::new(Self { serving, options, segments, readiness, spool, watchers })
     }
 
     fn segments(&self) -> &Arc<Segments> {

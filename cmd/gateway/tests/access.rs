@@ -22,7 +22,7 @@ pub(crate) fn line(name: &str, rest: &str) -> String {
 }
 
 /// A node with tokens whose text is their name.
-async fn guarded() -> (TempDir, Arc<Access>, Place) {
+pub(crate) async fn guarded() -> (TempDir, Arc<Access>, Place) {
     let folder = TempDir::new().expect("a folder");
     let path = folder.path().join("tokens.yaml");
     let text = line("shop", "scopes: [read, write], prefixes: [cart/]")
@@ -58,6 +58,12 @@ async fn each_route_is_for_those_whose_scopes_and_prefixes_name_it() {
         ("shop", "GET", "/values/car%74/1", 200),
         ("shop", "GET", "/values/other/1", 403),
         ("shop", "GET", "/stat/other/1", 403),
+        ("shop", "DELETE", "/values/?prefix=cart/none", 200),
+        ("shop", "DELETE", "/values/?prefix=car", 403),
+        ("reader", "DELETE", "/values/?prefix=cart/", 403),
+        ("reader", "LOCK", "/values/cart/1", 403),
+        ("shop", "UNLOCK", "/values/other/1", 403),
+        ("nobody", "GET", "/openapi.json", 200),
         ("shop", "PUT", "/values/other/1", 403),
         ("shop", "DELETE", "/values/other/1", 403),
         ("shop", "PUT", "/store/other", 403),

@@ -99,3 +99,37 @@ async fn a_browser_runs_no_script_of_a_stored_value() {
     let policy = status_page.header("content-security-policy").expect("a policy");
     assert!(policy.contains("script-src 'self'") && !policy.contains("sandbox"), "{policy}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_pages_of_the_named_origins_may_read_and_write() {
+    let config =
+        format!("{}cors_origins: ['HTTPS://App.example:443/']\n", crate::common::one_node());
+    let named = Place::started(&config, tako_gateway::GatewayOptions::default()).await;
+    let usual = Place::one().await;
+    for (place, origin, is_allowed) in [
+        (&named, "https://app.example", true),
+        (&named, "http://app.example", false),
+        (&named, "https://app.example.other.example", false),
+        (&named, "null", false),
+        (&usual, "https://app.example", false),
+    ] {
+        let from = format!("Origin: {origin}\r\n");
+        let asks = format!(
+            "{from}Access-Control-Request-Method: PUT\r\nAccess-Control-Request-Headers: if-match\r\n"
+        );
+        let preflight = place.ask("OPTIONS", "/values/a", &asks, b"").await;
+        assert_eq!(
+            preflight.header("access-control-allow-headers"),
+            is_allowed.then_some("if-match")
+        );
+        let (put, get) = (
+            place.ask("PUT", "/values/a", &from, b"v").await,
+            place.ask("GET", "/values/b", &from, b"").await,
+        );
+        assert_eq!(put.status, if is_allowed { 200 } else { 403 });
+        for answer in [preflight, put, get] {
+            assert_eq!(answer.header("access-control-allow-origin"), is_allowed.then_some(origin));
+            assert_eq!(answer.header("access-control-allow-credentials"), None);
+        }
+    }
+}

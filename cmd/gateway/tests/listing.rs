@@ -100,7 +100,8 @@ async fn what_cannot_be_meant_is_refused() {
         ("limit=-1", "above 0"),
         ("limit=x", "limit=x"),
         ("format=xml", "json or ndjson"),
-        ("r=2", "r is unknown"),
+        ("w=2", "w is unknown"),
+        ("r=2", "the number of replicas"),
         ("prefix=%zz", "hexadecimal"),
     ] {
         place.get(&format!("/values/?{query}")).await.problem(400, part);
@@ -109,4 +110,45 @@ async fn what_cannot_be_meant_is_refused() {
     place.get(&format!("/values/?after={long}")).await.problem(400, "longer than any key");
     place.put("/values/", b"v").await.problem(400, "the key is empty");
     place.ask("PATCH", "/values/", "", b"").await.problem(405, "GET");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_values_come_with_their_keys() {
+    let place = Place::one().await;
+    let names: Vec<_> = (0..70).map(|n| format!("k{n:02}")).collect();
+    put_all(&place, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    place.put("/values/k00", b"\xff").await;
+    place.put("/values/k01", &[b'x'; (16 << 10) + 1]).await;
+    let page = place.get("/values/?values=true&limit=69").await.json();
+    assert_eq!((keys(&page["values"]).len(), &page["next"]), (69, &json!("k68")));
+    let rows = &page["values"];
+    assert_eq!(
+        [&rows[0]["value_base64"], &rows[1]["value"], &rows[68]["value"]],
+        [&json!("/w=="), &json!(null), &json!("value")]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_is_deleted_whole_and_never_by_mistake() {
+    let place = Place::one().await;
+    put_all(&place, &["a", "a/1", "a0"]).await;
+    let ahead = format!(
+        "X-Timestamp: {}\r\n",
+        place.put("/values/a/2", b"").await.timestamp() + 30_000_000
+    );
+    assert_eq!(place.ask("PUT", "/values/a/ahead", &ahead, b"").await.status, 200);
+    for query in ["", "?prefix=", "?prefix", "?prefx=a", "?prefix=a&limit=1", "?after=a&prefix=a"] {
+        assert_eq!(
+            place.ask("DELETE", &format!("/values/{query}"), "", b"").await.status,
+            400,
+            "{query}"
+        );
+    }
+    for deleted in [3, 0] {
+        assert_eq!(
+            place.ask("DELETE", "/values/?prefix=a/", "", b"").await.json(),
+            json!({ "deleted": deleted })
+        );
+    }
+    assert_eq!(keys(&place.get("/values/").await.json()["values"]), ["a", "a0"]);
 }

@@ -6,6 +6,7 @@ mod common;
 
 mod access;
 mod batch;
+mod changes;
 mod connections;
 mod db;
 mod failed_writes;

@@ -3,10 +3,11 @@
 use crate::common::{Place, configuration};
 use tako_gateway::GatewayOptions;
 
-const PARTS: [(&str, &str); 13] = [
+const PARTS: [(&str, &str); 14] = [
     ("/", "text/html; charset=utf-8"),
     ("/page/status.css", "text/css; charset=utf-8"),
     ("/page/status.js", "text/javascript; charset=utf-8"),
+    ("/page/keys.js", "text/javascript; charset=utf-8"),
     ("/page/cluster.js", "text/javascript; charset=utf-8"),
     ("/page/process.js", "text/javascript; charset=utf-8"),
     ("/page/events.js", "text/javascript; charset=utf-8"),
@@ -19,7 +20,7 @@ const PARTS: [(&str, &str); 13] = [
     ("/page/ring.js", "text/javascript; charset=utf-8"),
 ];
 /// Largest size of all files together.
-const BYTES_MAX: usize = 80 << 10;
+const BYTES_MAX: usize = 84 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_and_its_parts_come_with_their_type_and_a_policy_that_lets_nothing_else_in() {

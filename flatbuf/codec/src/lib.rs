@@ -23,9 +23,10 @@ mod siblings;
 
 pub use error::{RecordError, RpcError, WireError};
 pub use message::{
-    AuditAnswer, Brief, CallHead, ChangeOutcome, Condition, Edit, GossipState, JournalScrub,
-    Listing, ListingQuery, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip,
-    PartitionScrub, PartitionStanding, PrepareOutcome, PutOutcome, Request, RequestClass, Response,
+    AuditAnswer, Brief, CallHead, ChangeOutcome, ChangedKeys, ChangesQuery, Condition, Edit,
+    FeedPosition, FeedProgress, GossipState, JournalScrub, ListedPartitions, Listing, ListingQuery,
+    MergedListing, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip, PartitionScrub,
+    PartitionStanding, PrepareOutcome, PutOutcome, Request, RequestClass, Response,
     SCRUB_TEXT_BYTES_MAX, ScrubOrder, ScrubReport, Standing, StatAnswer, StepAnnouncement,
     TailEntry, decode_hot_keys, encode_hot_keys,
 };

@@ -1,5 +1,5 @@
-//! Listings are complete. A listing has every value that was acknowledged, and covered by a snapshot at all
-//! replicas, before it began. It has no key that was deleted by then, and no key that no client wrote.
+//! Listings are complete. A listing has every value that was acknowledged before it began, if R + W > N or if
+//! a snapshot at all replicas covered it. It has no key that was deleted by then, and no key that no client wrote.
 //!
 //! Keys that changed since then are ignored, because they may be listed or not. The reader of the answer
 //! must check order and duplicates, because names here are not bytes.
@@ -17,6 +17,8 @@ pub struct Listing {
     pub answered_at: u64,
     /// Every write acknowledged before this time was covered at every replica before the listing began.
     pub covered_at: u64,
+    /// Least number of replicas of each key that it asked.
+    pub r: u32,
     /// Requested keys: those of the history that match the prefix.
     pub asked: BTreeSet<String>,
     /// Returned keys.
@@ -74,7 +76,12 @@ fn expected(writes: &[(usize, &Operation)], listing: &Listing) -> Option<Expecte
         return Some(Expected { is_there: false, by: None });
     }
     let covered = begun().filter_map(|(index, it)| {
-        let is_before = it.returned_at.is_some_and(|at| at < listing.covered_at);
+        let w = match it.op {
+            Op::Put { w, .. } | Op::Delete { w, .. } => w,
+            _ => it.n / 2 + 1,
+        };
+        let known_at = if it.n < w + listing.r { listing.asked_at } else { listing.covered_at };
+        let is_before = it.returned_at.is_some_and(|at| at < known_at);
         Some((acknowledged(it).filter(|_| is_before)?, *index, *it))
     });
     let (version, index, last) = covered.max_by_key(|(version, ..)| *version)?;

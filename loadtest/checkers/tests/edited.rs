@@ -184,6 +184,7 @@ fn a_listing_has_what_was_covered_before_and_nothing_that_was_deleted() {
         asked_at: 100,
         answered_at: 120,
         covered_at: 90,
+        r: 1,
         asked: BTreeSet::from(["k".to_owned(), "never".to_owned()]),
         keys: keys.iter().map(|key| (*key).to_owned()).collect(),
     };

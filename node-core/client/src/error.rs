@@ -35,6 +35,9 @@ pub enum ClientError {
     /// The call was retried until the deadline. Nothing was written, or the value could not be read.
     #[error("nothing was done: {0}")]
     Unavailable(#[source] RequestError),
+    /// A watch cannot go on from its cursor. Begin a new one, and then list the keys again.
+    #[error("{0}")]
+    Gone(String),
     /// The write may have happened, or may still happen within seconds. Read the value before you continue.
     #[error("the outcome is unknown: {reason}")]
     Unknown {

@@ -4,7 +4,7 @@
 //! user ─► Client ─► replicas of the key (RPC); items of a batch run in parallel
 //!            └─► has the configuration (from coordinators or a file) and the nodes' state (by gossip)
 //! ```
-//! In reading order: [`Client`] (single keys) · `many.rs` (batches, listings) · `value.rs` (values to write, and
+//! In reading order: [`Client`] (single keys) · `many.rs` (batches, listings) · `watch.rs` · `value.rs` (values to write, and
 //! values that were read) · `error.rs`. docs/guides/rust.md is the manual. Everything that this crate exports is
 //! public for users, and keeps working in later releases. Calls: tako-quorum.
 //!
@@ -17,6 +17,7 @@
 mod error;
 mod many;
 mod value;
+mod watch;
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -49,6 +50,7 @@ pub use self::{
     error::{ClientError, ConnectError},
     many::{Entry, Listing},
     value::{Put, Value},
+    watch::{Changed, Watch},
 };
 
 /// Default time to find a configuration.

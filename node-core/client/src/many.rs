@@ -43,7 +43,7 @@ impl Client {
     }
 
     /// Lists the keys of the whole cluster that begin with `prefix` and come after `after`, in the order of
-    /// their bytes. Eventually consistent: a key written in the last seconds may be missing.
+    /// their bytes. Like a read, it shows every write that was acknowledged before.
     #[must_use]
     pub fn list(&self, prefix: impl Into<Bytes>, after: Option<Bytes>) -> Listing<'_> {
         Listing { client: self, prefix: prefix.into(), after, lister: None }

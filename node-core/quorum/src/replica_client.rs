@@ -142,6 +142,12 @@ impl ReplicaClient {
         configured.or_else(|| self.cluster().map(ClusterId::plus_is_space))
     }
 
+    /// The time for which the feed keeps changes; `None` while it is off.
+    #[must_use]
+    pub fn changes_kept(&self) -> Option<Duration> {
+        self.config.current().config.cluster.changes_of(self.cluster())
+    }
+
     /// True if `node` is this process and has a replica.
     #[must_use]
     pub fn is_local(&self, node: &NodeId) -> bool {
@@ -210,7 +216,7 @@ impl ReplicaClient {
             };
             let peer = self.peers.get(address);
             let may_wait = request.class() == RequestClass::Background;
-            let asked = request.class().has_client().then(Instant::now);
+            let asked = request.is_timed().then(Instant::now);
             let callee = Callee::of(document, node);
             let answer = traced::ask(&peer, callee, document.epoch.number, deadline, request).await;
             let silent = match answer.as_ref().map_err(|error| error.kind) {

@@ -1,149 +1,216 @@
-//! Lists a partition's keys on this node in the order of clients' keys: index over snapshot.
+//! Lists keys of partitions on this node in the order of clients' keys: indexes over snapshots.
 //!
-//! Order: the index is read first, then the view is taken. A step in between moves keys from the
-//! index to the view, so they are found there. In the opposite order, such keys would be missed. No
-//! lock is held for long, and the requested page bounds the memory.
+//! Order: a partition's index is read first, then its view is taken. A step in between moves keys from the index to
+//! the view, so they are found there. In the opposite order, such keys would be missed. No lock is held for long, and
+//! the requested page bounds the memory.
 
-use std::{collections::BTreeMap, ops::Bound};
-
-use bytes::Bytes;
-use tako_flatbuf::{Listing, ListingQuery};
-use tako_snapshot::{ListPage, ListRange, SnapshotError};
-use tako_types::{
-    PartitionId, RecordStat,
-    limits::{FRAME_HEAD_BYTES_MAX, LIST_ENTRIES_MAX},
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap, binary_heap::PeekMut},
+    ops::Bound,
+    sync::Arc,
 };
 
-use super::{Engine, EngineError, index::AT_ONCE, order::NAME_AT};
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tako_flatbuf::{ListedPartitions, Listing, ListingQuery, MergedListing};
+use tako_quorum::replication::share_of_page;
+use tako_snapshot::{ListRange, Listed, SnapshotError};
+use tako_types::{PartitionId, RecordStat, StepNumber, limits::LIST_ENTRIES_MAX};
 
-/// The first uncovered keys of a range.
-#[derive(Default)]
+use super::{Engine, EngineError, View, index::AT_ONCE, order::NAME_AT};
+
+/// Partitions whose tables are searched at the same time.
+const LOADS_MAX: usize = 32;
+
+/// The first uncovered keys of a range, in all partitions that were read so far.
 struct Uncovered {
     keys: BTreeMap<Bytes, RecordStat>,
+    limit: usize,
     /// True if more uncovered keys may follow.
     more: bool,
+}
+
+impl Uncovered {
+    /// Adds a key, unless the page ends before it.
+    fn add(&mut self, key: &[u8], stat: impl FnOnce() -> RecordStat) -> bool {
+        if self.keys.len() == self.limit {
+            self.more = true;
+            if self.keys.last_key_value().is_some_and(|(last, _)| &last[..] < key) {
+                return false;
+            }
+            self.keys.pop_last();
+        }
+        self.keys.insert(Bytes::copy_from_slice(key), stat());
+        true
+    }
 }
 
 impl Engine {
     /// Keys of a partition with the metadata of their newest records here, without tombstones.
     ///
-    /// Limits/cost: at most `LIST_ENTRIES_MAX` keys. Keys written since the last listing are sorted
-    /// first.
-    ///
     /// # Errors
     /// [`EngineError`] if the view is not open or cannot be read.
     pub async fn list(&self, p: PartitionId, query: &ListingQuery) -> Result<Listing, EngineError> {
-        let voting = self.is_voting(p);
+        self.view(p).ok_or(EngineError::Opening(p))?;
+        let partitions = ListedPartitions { whole: vec![p], tails: Vec::new() };
+        let MergedListing { mut entries, upto, steps } = self.list_many(&partitions, query).await?;
+        entries.retain(|(_, stat)| !stat.is_tombstone);
+        let step = steps.into_iter().flatten().next();
+        Ok(Listing { entries, upto, step: step.unwrap_or_default(), voting: step.is_some() })
+    }
+
+    /// One page of the partitions in which this node votes, with tombstones.
+    ///
+    /// Limits/cost: at most `LIST_ENTRIES_MAX` keys. Keys written since the last listing are sorted first.
+    ///
+    /// # Errors
+    /// [`EngineError`] if a view cannot be read.
+    pub async fn list_many(
+        &self,
+        partitions: &ListedPartitions,
+        query: &ListingQuery,
+    ) -> Result<MergedListing, EngineError> {
         let limit = usize::try_from(query.limit).unwrap_or(usize::MAX).clamp(1, LIST_ENTRIES_MAX);
-        let range = ListRange {
-            namespace: query.namespace,
-            prefix: query.prefix.clone(),
-            after: query.after.clone(),
-        };
-        let uncovered = self.uncovered(p, &range, limit).await;
-        let view = self.view(p).ok_or(EngineError::Opening(p))?;
-        let (view, stored) = match &view.reader {
-            None => (view, ListPage::default()),
-            Some(reader) => match reader.list(&range, limit).await {
-                Ok(page) => (view, page),
-                Err(SnapshotError::Gone) => {
-                    let view = self.reopen(p, &view).await?;
-                    let page = match &view.reader {
-                        Some(reader) => reader.list(&range, limit).await,
-                        None => Ok(ListPage::default()),
-                    };
-                    let page =
-                        page.map_err(|source| EngineError::Snapshot { partition: p, source })?;
-                    (view, page)
-                }
-                Err(source) => return Err(EngineError::Snapshot { partition: p, source }),
-            },
-        };
-        let (entries, upto) = merged(stored, uncovered, limit);
-        Ok(Listing { entries, upto, step: view.meta.step, voting })
-    }
-
-    async fn uncovered(&self, p: PartitionId, range: &ListRange, limit: usize) -> Uncovered {
-        let mut found = Uncovered::default();
-        while self.some_uncovered(p, range, limit, &mut found) {
-            tokio::task::yield_now().await;
+        let (prefix, after) = (query.prefix.clone(), query.after.clone());
+        let range = ListRange { namespace: query.namespace, prefix, after };
+        let first = range.first_row();
+        let wanted = share_of_page(limit, 1, partitions.whole.len());
+        let mut uncovered = Uncovered { keys: BTreeMap::new(), limit, more: false };
+        let (mut steps, mut stored, mut cold) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, p) in partitions.all().enumerate() {
+            let view = self.uncovered(p, &range, &first[1..], &mut uncovered).await;
+            steps.push(view.as_ref().map(|view| view.meta.step));
+            let Some(view) = view.filter(|_| at < partitions.whole.len()) else { continue };
+            match view.reader.as_ref().map(|reader| reader.listed_at_once(&range, &first, wanted)) {
+                Some(None) => cold.push((at, p, view)),
+                listed => stored.extend(listed.flatten()),
+            }
         }
-        found
+        if !cold.is_empty() {
+            let range = &range;
+            let loads = stream::iter(cold).map(|(at, p, view)| async move {
+                self.stored(p, view, range, wanted).await.map(|found| (at, found))
+            });
+            let loaded: Vec<_> = loads.buffer_unordered(LOADS_MAX).try_collect().await?;
+            for (at, (step, listed)) in loaded {
+                steps[at] = Some(step);
+                stored.push(listed);
+            }
+        }
+        let uncovered_upto = uncovered.keys.keys().next_back().filter(|_| uncovered.more);
+        let upto =
+            stored.iter().filter_map(Listed::upto).chain(uncovered_upto.map(|it| &it[..])).min();
+        let stored = stored.iter().map(|listed| listed.rows(&range)).collect();
+        let (entries, upto) = merged(stored, &uncovered.keys, upto, limit);
+        Ok(MergedListing { entries, upto, steps })
     }
 
-    /// Reads a batch of keys during one hold of the partition's lock; `false` once the page is
-    /// complete.
-    fn some_uncovered(
+    /// The first keys of a view, and its step. A newer view takes the place of one whose files are gone.
+    async fn stored(
+        &self,
+        p: PartitionId,
+        view: Arc<View>,
+        range: &ListRange,
+        wanted: usize,
+    ) -> Result<(StepNumber, Listed), EngineError> {
+        let read = async |view: &View| match &view.reader {
+            Some(reader) => {
+                reader.listed(range, wanted).await.map(|listed| (view.meta.step, listed))
+            }
+            None => Ok((view.meta.step, Listed::default())),
+        };
+        let found = match read(&view).await {
+            Err(SnapshotError::Gone) => read(&*self.reopen(p, &view).await?).await,
+            found => found,
+        };
+        found.map_err(|source| EngineError::Snapshot { partition: p, source })
+    }
+
+    /// Adds a partition's uncovered keys from the name `first` on. Returns its view after that, if this node voted all the
+    /// time.
+    async fn uncovered(
         &self,
         p: PartitionId,
         range: &ListRange,
-        limit: usize,
+        first: &[u8],
         found: &mut Uncovered,
-    ) -> bool {
-        let mut inner = self.partition(p).lock();
-        if inner.index.order_some() {
-            return true;
+    ) -> Option<Arc<View>> {
+        let mut later: Option<Vec<u8>> = None;
+        loop {
+            {
+                let mut inner = self.partition(p).lock();
+                if !inner.voting_state.votes(inner.step()) {
+                    return None;
+                }
+                if !inner.index.order_some() {
+                    let from = later.take();
+                    let start = Bound::Included(from.as_deref().unwrap_or(first));
+                    let mut names = inner.index.in_order(start).enumerate();
+                    later = loop {
+                        let Some((added, held)) = names.next() else { break None };
+                        let name = held.key_bytes().get(NAME_AT..).unwrap_or_default();
+                        let key = name.strip_prefix(&[range.namespace]);
+                        let Some(key) = key.filter(|key| key.starts_with(&range.prefix)) else {
+                            break None;
+                        };
+                        if added == AT_ONCE {
+                            break Some(name.to_vec());
+                        } else if !found.add(key, || held.stat()) {
+                            break None;
+                        }
+                    };
+                    if later.is_none() {
+                        return inner.view.clone();
+                    }
+                }
+            }
+            tokio::task::yield_now().await;
         }
-        let name = |key: &[u8]| [&[range.namespace], key].concat();
-        let prefix = name(&range.prefix);
-        let last = found.keys.last_key_value().map(|(last, _)| last);
-        let start = match last.or(range.after.as_ref()) {
-            Some(after) if range.prefix <= after => Bound::Excluded(name(after)),
-            _ => Bound::Included(prefix.clone()),
-        };
-        for (added, held) in inner.index.in_order(start.as_ref().map(Vec::as_slice)).enumerate() {
-            let name = held.key_bytes().get(NAME_AT..).unwrap_or_default();
-            if !name.starts_with(&prefix) {
-                return false;
-            }
-            if found.keys.len() == limit {
-                found.more = true;
-                return false;
-            }
-            if added == AT_ONCE {
-                return true;
-            }
-            found.keys.insert(Bytes::copy_from_slice(&name[1..]), held.stat());
-        }
-        false
     }
 }
 
-/// Merges both pages: returns the keys that have a value, and the key up to which the result is
-/// complete.
-fn merged(
-    stored: ListPage,
-    uncovered: Uncovered,
+/// Merges sorted rows up to the key `upto`. Returns at most `limit` keys, each with its newest record, and the key up
+/// to which they are complete.
+fn merged<'a>(
+    mut stored: Vec<impl Iterator<Item = (&'a [u8], &'a RecordStat)>>,
+    uncovered: &'a BTreeMap<Bytes, RecordStat>,
+    mut upto: Option<&'a [u8]>,
     limit: usize,
 ) -> (Vec<(Bytes, RecordStat)>, Option<Bytes>) {
-    let stored_upto = stored.rows.last().map(|(key, _)| key.clone()).filter(|_| stored.more);
-    let uncovered_upto = uncovered.keys.last_key_value().map(|(key, _)| key.clone());
-    let mut upto = match (stored_upto, uncovered_upto.filter(|_| uncovered.more)) {
-        (Some(stored), Some(uncovered)) => Some(stored.min(uncovered)),
-        (stored, uncovered) => stored.or(uncovered),
+    let mut uncovered = uncovered.iter().map(|(key, stat)| (&key[..], stat));
+    let sources = 0..=stored.len();
+    let mut next_of = |source: usize| {
+        let row = match stored.get_mut(source) {
+            Some(rows) => rows.next(),
+            None => uncovered.next(),
+        };
+        row.map(|(key, stat)| Reverse((key, source, stat)))
     };
-    let mut all = uncovered.keys;
-    for (key, stat) in stored.rows {
-        let there = all.entry(key).or_default();
-        *there = stat.max(*there);
-    }
-    let (mut entries, mut bytes) = (Vec::new(), 0);
-    for (key, stat) in all {
-        if upto.as_ref().is_some_and(|upto| *upto < key) {
-            break;
+    let mut firsts: BinaryHeap<_> = sources.filter_map(&mut next_of).collect();
+    let mut rows: Vec<(&[u8], RecordStat)> = Vec::with_capacity(limit.min(AT_ONCE));
+    while let Some(mut first) = firsts.peek_mut() {
+        let (Reverse((key, source, stat)), count) = (*first, rows.len());
+        match rows.last_mut() {
+            Some((last, newest)) if *last == key => *newest = (*newest).max(*stat),
+            _ if upto.is_some_and(|upto| upto < key) => break,
+            Some((last, _)) if count == limit => {
+                upto = Some(last);
+                break;
+            }
+            _ => rows.push((key, *stat)),
         }
-        if entries.len() == limit || FRAME_HEAD_BYTES_MAX / 2 < bytes {
-            // This key does not fit into the page, so the next page starts after the last returned
-            // key.
-            upto = entries.last().map(|(key, _): &(Bytes, _)| key.clone());
-            break;
-        }
-        if !stat.is_tombstone {
-            bytes += key.len();
-            entries.push((key, stat));
+        match next_of(source) {
+            Some(next) => *first = next,
+            None => drop(PeekMut::pop(first)),
         }
     }
-    (entries, upto)
+    // One allocation holds all keys.
+    let mut keys = Vec::with_capacity(rows.iter().map(|(key, _)| key.len()).sum());
+    rows.iter().for_each(|(key, _)| keys.extend_from_slice(key));
+    let mut keys = Bytes::from(keys);
+    let entries = rows.into_iter().map(|(key, stat)| (keys.split_to(key.len()), stat));
+    (entries.collect(), upto.map(Bytes::copy_from_slice))
 }
 
 #[cfg(test)]
@@ -152,58 +219,34 @@ mod tests {
 
     use super::*;
 
-    fn stat(micros: u64, is_tombstone: bool) -> RecordStat {
-        let version = Version { micros, origin: 1 };
-        RecordStat { is_tombstone, ..RecordStat::value(version, 1) }
-    }
-
-    fn page(names: &[(&'static str, u64)], more: bool) -> ListPage {
-        let row = |(name, micros): &(&'static str, u64)| {
-            (Bytes::from_static(name.as_bytes()), stat(*micros, false))
-        };
-        ListPage { rows: names.iter().map(row).collect(), more }
-    }
-
-    fn check(
-        stored: ListPage,
-        uncovered: &[(&str, u64, bool)],
-        limit: usize,
-        names: &[&str],
-        upto: Option<&str>,
-    ) {
-        let row = |(name, micros, gone): &(&str, u64, bool)| {
-            (Bytes::copy_from_slice(name.as_bytes()), stat(*micros, *gone))
-        };
-        let mut keys: BTreeMap<_, _> = uncovered.iter().map(row).collect();
-        let more = limit < keys.len();
-        while limit < keys.len() {
-            keys.pop_last();
-        }
-        let (entries, at) = merged(stored, Uncovered { keys, more }, limit);
-        let found: Vec<_> = entries.iter().map(|(key, _)| &key[..]).collect();
-        assert_eq!(found, names.iter().map(|name| name.as_bytes()).collect::<Vec<_>>());
-        assert_eq!(at.as_deref(), upto.map(str::as_bytes));
+    fn rows(all: &[(&'static str, u64)]) -> BTreeMap<Bytes, RecordStat> {
+        let stat = |micros| RecordStat::value(Version { micros, origin: 1 }, 1);
+        all.iter().map(|(key, micros)| (Bytes::from(*key), stat(*micros))).collect()
     }
 
     #[test]
-    fn a_page_ends_where_either_side_may_hold_more() {
-        check(page(&[("a", 1), ("c", 1)], false), &[("b", 2, false)], 9, &["a", "b", "c"], None);
-        // The snapshot has more keys after c, so d may not be the next one.
-        let rows = [("a", 1), ("c", 1)];
-        check(page(&rows, true), &[("d", 2, false)], 2, &["a", "c"], Some("c"));
-        // The index has more keys after b.
-        let uncovered = [("x", 2, false), ("b", 2, false), ("a", 2, false)];
-        check(page(&[("c", 1)], false), &uncovered, 2, &["a", "b"], Some("b"));
-        check(page(&[("a", 1), ("b", 1)], false), &[("aa", 2, false)], 2, &["a", "aa"], Some("aa"));
+    fn a_page_has_the_newest_record_of_each_key_and_ends_where_any_side_may_have_more() {
+        let stored = [rows(&[("a", 5), ("c", 5)]), rows(&[("b", 5), ("e", 5)])];
+        let uncovered = rows(&[("a", 6), ("c", 4), ("d", 1)]);
+        let page = |upto: Option<&'static str>, limit| {
+            let stored = stored.iter().map(|it| it.iter().map(|(key, stat)| (&key[..], stat)));
+            let (entries, upto) =
+                merged(stored.collect(), &uncovered, upto.map(str::as_bytes), limit);
+            (entries.into_iter().collect(), upto)
+        };
+        assert_eq!(
+            page(None, 5),
+            (rows(&[("a", 6), ("b", 5), ("c", 5), ("d", 1), ("e", 5)]), None)
+        );
+        assert_eq!(page(Some("c"), 5), (rows(&[("a", 6), ("b", 5), ("c", 5)]), Some("c".into())));
+        assert_eq!(page(Some("c"), 1), (rows(&[("a", 6)]), Some("a".into())));
     }
 
     #[test]
-    fn the_newer_record_tells_whether_there_is_a_value() {
-        let rows = [("a", 5), ("b", 5), ("c", 5)];
-        let uncovered = [("a", 6, true), ("b", 4, true), ("d", 1, true)];
-        check(page(&rows, false), &uncovered, 9, &["b", "c"], None);
-        // There are only tombstones, so the listing continues after them.
-        let gone = [("a", 6, true), ("b", 6, true), ("c", 6, true)];
-        check(page(&[], false), &gone, 2, &[], Some("b"));
+    fn only_the_first_uncovered_keys_of_all_partitions_are_kept() {
+        let mut found = Uncovered { keys: BTreeMap::new(), limit: 2, more: false };
+        let taken = ["b", "d", "e", "a"].map(|key| found.add(key.as_bytes(), RecordStat::default));
+        assert_eq!((taken, found.more), ([true, true, false, true], true));
+        assert_eq!(found.keys.into_keys().collect::<Vec<_>>(), ["a", "b"]);
     }
 }

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tako_flatbuf::Record;
 use tako_journal::{Durable, EntryKind, Journal, Location, Sink};
 use tako_types::{Lsn, PartitionId};
+use tokio::sync::Notify;
 
 use super::{EngineOptions, cache::RecordCache, partition::Partition};
 
@@ -27,6 +28,8 @@ const EVICTED_BYTES: u64 = 64 << 10;
 pub(crate) struct Memtable {
     partitions: Vec<Partition>,
     pub(crate) cache: RecordCache,
+    /// Notified after new entries, and after a new view.
+    pub(crate) news: Notify,
     applied: AtomicU64,
     memory_bytes: AtomicU64,
     memory_bytes_max: u64,
@@ -48,6 +51,7 @@ impl Memtable {
                 .map(|_| Partition::default())
                 .collect(),
             cache: RecordCache::new(options.records_bytes),
+            news: Notify::new(),
             applied: AtomicU64::new(0),
             memory_bytes: AtomicU64::new(0),
             memory_bytes_max: options.journal_memory_bytes,
@@ -164,6 +168,7 @@ impl Sink for Memtable {
         }
         if let Some(last) = batch.last() {
             self.set_applied(last.lsn);
+            self.news.notify_waiters();
         }
         self.keep_budget();
     }

@@ -12,6 +12,7 @@
 
 mod audit;
 mod cache;
+mod changes;
 mod conditional;
 mod hot;
 mod index;
@@ -37,6 +38,7 @@ use std::{
 };
 
 pub use audit::Audited;
+pub(crate) use changes::{folder_number, is_watched};
 pub use conditional::Prepared;
 use parking_lot::Mutex;
 pub use partition::{Missed, View};
@@ -410,6 +412,7 @@ impl Engine {
         let covered = self.covered(&view);
         let trimmed = self.partition(p).install(view, covered, missed, &self.memtable.cache);
         self.memtable.forget_memory(trimmed.memory_bytes);
+        self.memtable.news.notify_waiters();
         if !trimmed.locations.is_empty() {
             self.throttle.on_step();
         }

@@ -73,6 +73,10 @@ pub(crate) struct Inner {
     /// Decides if this node's answers count as votes.
     pub(crate) voting_state: VotingState,
     pub(crate) hot: HotKeys,
+    /// The index had every record of each step after this one.
+    pub(crate) all_seen_after: StepNumber,
+    /// The last step after which acknowledged writes may have been lost.
+    pub(crate) lost_after: Option<StepNumber>,
 }
 
 impl Inner {
@@ -171,6 +175,9 @@ impl Partition {
                 None
             }
         };
+        if !known.is_some_and(HashSet::is_empty) {
+            inner.all_seen_after = inner.step();
+        }
         let (era, installs) = (inner.era, inner.installs);
         drop(inner);
         let mut trimmed = Trimmed::default();

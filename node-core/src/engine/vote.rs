@@ -98,7 +98,8 @@ impl Engine {
     }
 
     fn keep_in_cache(&self, p: PartitionId, key: &StoredKey, record: &Record, installs: u64) {
-        let metadata_bytes = self.snapshots.metadata_bytes() as u64;
+        let metadata_bytes =
+            (self.snapshots.metadata_bytes() + self.snapshots.listing_bytes()) as u64;
         let left = self.options.records_and_metadata_bytes.saturating_sub(metadata_bytes);
         self.memtable.cache.resize(left);
         if self.memtable.cache.takes(record) {

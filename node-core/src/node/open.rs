@@ -105,6 +105,7 @@ async fn open_engine(
             partitions_log2: current.partitions_log2(),
             cache_memory_bytes: usize::try_from(budgets.blocks).unwrap_or(usize::MAX),
             metadata_bytes: usize::try_from(metadata_max).unwrap_or(usize::MAX),
+            listing_bytes: usize::try_from(budgets.metadata).unwrap_or(usize::MAX),
             cache_disk: disk_budget(&settings.cache).map(|bytes| (folder.cache(), bytes)),
             compress: settings.snapshot.compresses(configured.cluster),
             upkeep: options.upkeep.clone(),

@@ -33,7 +33,9 @@ use futures::{StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use tako_budget::Stage;
 use tako_flatbuf::{Request, Response, StepAnnouncement};
-use tako_snapshot::{Committed, Meta, PartitionWriter, Rest, SnapshotError, Snapshots};
+use tako_snapshot::{
+    Committed, Meta, PartitionWriter, Rest, SnapshotError, Snapshots, StepChanges,
+};
 use tako_types::{ErrorKind, NodeId, PartitionId, StepNumber};
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
@@ -287,12 +289,15 @@ impl Snapshotter {
         }
         // It closes in the background, because that needs its own slow tasks.
         held.take_if(|writer| !writer.has_right_priority() || !writer.suits_the_records());
+        let keep = self.replica_client.changes_kept();
         let writer = match held {
             Some(writer) => writer,
             None => {
                 // Opening a writer fences the present snapshotter. So a node first checks its own
                 // view, and opens none if there is nothing to do.
-                if self.gather(p, &self.base_view(p).await?).await?.is_empty() {
+                if self.gather(p, &self.base_view(p).await?).await?.is_empty()
+                    && (keep.is_some() || !self.has_changes(p).await?)
+                {
                     slot.timing.lock().on_step();
                     return Ok(self.engine.step(p));
                 }
@@ -306,7 +311,9 @@ impl Snapshotter {
         };
         let base = writer.meta().clone();
         let mut gathered = self.gather(p, &base).await?;
-        if gathered.is_empty() {
+        // Releases without the feed would report its rows as damage.
+        let ends_feed = keep.is_none() && writer.has_changes();
+        if gathered.is_empty() && !ends_feed {
             slot.timing.lock().on_step();
             if self.engine.step(p) < base.step {
                 self.engine.open_latest(p).await?;
@@ -334,9 +341,16 @@ impl Snapshotter {
         let due = self.due_rows(p, &gathered, &base, slot).await?;
         let grace = self.replica_client.config.current().config.cluster.tombstone_grace;
         let now = self.engine.clock().now_micros();
+        let changes = keep.map(|keep| StepChanges {
+            now_micros: self.replica_client.passed_micros(now),
+            keep,
+            lost_after: self.engine.lost_after(p),
+            ..plan::changes(&gathered, &records)
+        });
         let mut input = plan::step_input(&base, &gathered, records, due, grace, now);
+        input.changes = changes;
         let is_empty = gathered.is_empty() && input.purge.is_empty() && input.drop_due.is_empty();
-        if is_empty && writer.at_rest() != Rest::Step {
+        if is_empty && !ends_feed && writer.at_rest() != Rest::Step {
             return Ok(self.engine.step(p));
         }
         slot.timing.lock().on_due_rows(&input.due);
@@ -378,6 +392,14 @@ impl Snapshotter {
         match self.engine.view(p) {
             Some(view) => Ok(view.meta.clone()),
             None => Ok(self.engine.open_latest(p).await?.meta.clone()),
+        }
+    }
+
+    /// True if this node's view has change rows.
+    async fn has_changes(&self, p: PartitionId) -> Result<bool, StepError> {
+        match self.engine.view(p).as_ref().and_then(|view| view.reader.as_ref()) {
+            Some(reader) => Ok(reader.has_changes().await?),
+            None => Ok(false),
         }
     }
 

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tako_flatbuf::Record;
-use tako_snapshot::{Coverage, DueRow, Meta, StepInput, StepRow};
+use tako_snapshot::{Changed, Coverage, DueRow, Meta, StepChanges, StepInput, StepRow};
 use tako_types::{Incarnation, KeyMap, Kind, Lsn, NodeId, Version};
 
-use super::gather::Gathered;
+use super::gather::{Gathered, Pulled};
+use crate::engine::{folder_number, is_watched};
 
 /// Most due rows checked in one step.
 pub(super) const DUE_ROWS_MAX: usize = 1 << 14;
@@ -105,6 +106,23 @@ pub(super) fn step_input(
         highest,
         ..StepInput::default()
     }
+}
+
+/// The keys of a step for the feed, each with the entries that held its record.
+pub(super) fn changes(gathered: &Gathered, records: &KeyMap<Record>) -> StepChanges {
+    let watched = records.iter().filter(|(key, _)| is_watched(key.as_bytes()));
+    let changed = watched.map(|(key, record)| {
+        let lsn = |pulled: &Pulled| match pulled.entries.get(key) {
+            Some(&(lsn, version, crc)) if (version, crc) == (record.version(), record.crc()) => lsn,
+            _ => Lsn(0),
+        };
+        let lsns = gathered.pulled.values().map(lsn).collect();
+        Changed { key: key.clone(), stat: record.stat(), lsns }
+    });
+    let mut keys: Vec<_> = changed.collect();
+    keys.sort_unstable_by_key(|changed| changed.stat.version);
+    let folders = gathered.pulled.iter().map(|(node, it)| folder_number(node, it.incarnation));
+    StepChanges { folders: folders.collect(), keys, ..StepChanges::default() }
 }
 
 /// Closes the folders of nodes that the configuration no longer names. If such a node returned, its

@@ -340,6 +340,7 @@ impl Peer {
             entries: entries.collect(),
             more: false,
             promised: Version::ZERO,
+            lost_after: None,
         }
     }
 

@@ -215,6 +215,12 @@ impl StoredKey {
         xxh3_64(&self.0)
     }
 
+    /// The namespace's byte, followed by the client's key.
+    #[must_use]
+    pub fn name(&self) -> &[u8] {
+        &self.0[HASHED_FROM..]
+    }
+
     /// The client's key.
     #[must_use]
     pub fn key(&self) -> Key {

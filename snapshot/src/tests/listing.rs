@@ -91,3 +91,76 @@ async fn a_page_of_long_keys_ends_before_its_limit_of_rows_and_none_is_left_out(
     assert_eq!(count, 3_000);
     node.close().await;
 }
+
+#[tokio::test]
+async fn cached_ranges_equal_the_tables_and_keep_to_their_memory() {
+    for listing_bytes in [0, 40 << 10, 64 << 20] {
+        let node = World::memory().node_with(SnapshotOptions { listing_bytes, ..options() }).await;
+        let mut writer = node.writer(P).await.expect("a writer");
+        let rows = (0..2_000).map(|n| row(&format!("k{}", n * 7), 5, "x", true)).collect();
+        let done = writer.step(step(rows, 1)).await.expect("a step");
+        let reader = node.reader_at(P, done.checkpoint).await.expect("a reader");
+        for n in 0..400_usize {
+            let after = (n % 5 > 0).then(|| format!("k{}", n * 7_919 % 15_000).into());
+            let range = ListRange { after, ..all_of(["", "k", "k1", "k77", "l"][n / 5 % 5]) };
+            let wanted = [1, 10, 300][n % 3];
+            let cached = reader.listed(&range, wanted).await.expect("rows");
+            let rows: Vec<_> = cached
+                .rows(&range)
+                .map(|(key, stat)| (Bytes::copy_from_slice(key), *stat))
+                .collect();
+            let read = reader.list(&range, rows.len() + 1).await.expect("a page").rows;
+            assert_eq!(rows, read[..rows.len()], "{range:?}");
+            match cached.upto() {
+                Some(upto) => assert!(wanted <= rows.len() && rows[rows.len() - 1].0 == upto),
+                None => assert_eq!(rows.len(), read.len(), "{range:?}"),
+            }
+            drop(cached);
+            assert!(node.listing_bytes() <= listing_bytes);
+        }
+        let all = all_of("");
+        assert_eq!(
+            reader.listed_at_once(&all, &all.first_row(), 1).is_some() || listing_bytes == 40 << 10,
+            0 < listing_bytes
+        );
+        drop(reader);
+        assert_eq!(node.listing_bytes(), 0);
+    }
+}
+
+#[tokio::test]
+async fn change_rows_expire_and_a_step_without_them_removes_all() {
+    let node = World::memory().node().await;
+    let mut writer = node.writer(P).await.expect("a writer");
+    let mut take = async |seconds: Option<u64>| {
+        let changed = |n: u64| crate::Changed {
+            key: tako_types::StoredKey::new(0, format!("k{n}").as_bytes()).expect("short"),
+            stat: tako_types::RecordStat::default(),
+            lsns: vec![tako_types::Lsn(n)],
+        };
+        let changes = seconds.map(|seconds| crate::StepChanges {
+            folders: vec![7],
+            keys: (0..300).map(changed).collect(),
+            now_micros: seconds * 1_000_000,
+            keep: std::time::Duration::from_secs(80),
+            lost_after: None,
+        });
+        let done = writer.step(StepInput { changes, ..step(Vec::new(), 1) }).await.expect("a step");
+        let reader = node.reader_at(P, done.checkpoint).await.expect("a reader");
+        let mut blocks = Vec::new();
+        for step in 0..done.meta.step.0 {
+            let found = reader.changes_after(tako_types::StepNumber(step), 0).await.expect("read");
+            blocks.push(found.map(|(blocks, _)| blocks.len()));
+        }
+        let own = (
+            std::ops::Bound::Included(Bytes::from_static(b"\x01c")),
+            std::ops::Bound::Excluded(Bytes::from_static(b"\x01d")),
+        );
+        (blocks, reader.rows(own, 99).await.expect("rows").0.len())
+    };
+    assert_eq!(take(Some(100)).await, (vec![Some(2)], 4));
+    assert_eq!(take(Some(150)).await, (vec![Some(4), Some(2)], 7));
+    assert_eq!(take(Some(200)).await, (vec![None, Some(4), Some(2)], 7));
+    assert_eq!(take(None).await, (vec![None; 4], 0));
+    assert_eq!(take(Some(210)).await, (vec![None, None, None, None, Some(2)], 4));
+}

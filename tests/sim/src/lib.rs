@@ -30,6 +30,7 @@ pub mod layout;
 pub mod lines;
 pub mod listings;
 pub mod load;
+pub mod mirror;
 mod neighbour;
 pub mod network;
 pub mod notes;

@@ -21,6 +21,7 @@ use crate::{
     client::host,
     http::HttpClient,
     load::{Changed, KeyUse, stored},
+    mirror,
     notes::Notes,
     world::World,
 };
@@ -87,6 +88,8 @@ impl Lister {
     async fn list_of(&mut self, process: &str, prefix: &str) {
         let asked_at = self.world.micros();
         let limit = if self.chance.yes(0.5) { 1 + self.chance.below(5) } else { 1_000 };
+        let r_of = |world: &World| world.read_level(&stored("l0")).1;
+        let r = r_of(&self.world);
         let (mut keys, mut after) = (Vec::new(), None);
         loop {
             let path = match &after {
@@ -99,8 +102,10 @@ impl Lister {
             if limit < page.len() || (next.is_some() && page.is_empty()) {
                 return self.notes.wrong(format!("{process}: {path}: {} values", page.len()));
             }
-            keys.extend(page);
+            keys.extend(page.into_iter().filter(|key| !key.starts_with(mirror::PREFIX.as_bytes())));
             match next {
+                // The mirrors check their own keys, which come last.
+                Some(next) if next.starts_with(mirror::PREFIX) => break,
                 Some(next) => after = Some(next),
                 None => break,
             }
@@ -117,7 +122,15 @@ impl Lister {
             let asked: BTreeSet<_> = self.names.keys().filter(fits).map(name).collect();
             let (answered_at, covered_at) = (self.world.micros(), self.covered_at);
             let keys = keys.iter().map(name).collect();
-            return self.notes.listed(Listing { asked_at, answered_at, covered_at, asked, keys });
+            let r = r.min(r_of(&self.world));
+            return self.notes.listed(Listing {
+                asked_at,
+                answered_at,
+                covered_at,
+                r,
+                asked,
+                keys,
+            });
         };
         let key = stranger.escape_ascii();
         self.notes.wrong(format!("{process} lists {key} for the prefix {prefix}"));

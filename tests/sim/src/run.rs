@@ -23,6 +23,7 @@ use crate::{
     dump, entropy,
     listings::{Lister, steady_keys},
     load,
+    mirror::{self, Mirror},
     notes::Notes,
     past::PastClient,
     plan::{Fault, Kind, plan},
@@ -240,6 +241,14 @@ async fn go(
     let of_past =
         PastClient::new(world, notes, others + 5, chance.part("client of the past"), clocks);
     let of_past = tokio::spawn(of_past.run(scenario.think, until));
+    let of_mirrored = chance.part("mirrored keys");
+    let mirrored =
+        tokio::spawn(mirror::write(world.clone(), notes.clone(), others + 6, of_mirrored, until));
+    let mirrors = [0, 3, 40].map(|seconds| {
+        let mirror =
+            Mirror::new(world, notes, others + 7, chance.part(&format!("mirror {seconds}")));
+        tokio::spawn(mirror.run(Duration::from_millis(50 + 1_000 * seconds), until))
+    });
     for (at, planned) in planned.into_iter().enumerate() {
         sleep_until(began + planned.at).await;
         if !order.without.contains(&at) {
@@ -260,6 +269,7 @@ async fn go(
     }
     let mut of_past = of_past.await.map_err(|error| format!("the client of the past: {error}"))?;
     world.settle(SETTLE_MAX).await?;
+    mirrored.await.map_err(|error| format!("the writer of mirrored keys: {error}"))?;
     world.archive().ended().await?;
     // Frames that a cut held back until it healed have arrived after this time.
     sleep(LATE_MAX).await;
@@ -276,6 +286,9 @@ async fn go(
     world.rot_and_heal(&keys, chance).await?;
     // Replicas agree by now, so the reads should repair nothing. If they did, wait until that is covered.
     world.quiet(SETTLE_MAX).await?;
+    for mirror in mirrors {
+        mirror.await.map_err(|error| format!("a mirror: {error}"))?.check().await;
+    }
     world.coordinators().look_at_store().await?;
     let mut dumps = dump::dumps(world, &all).await?;
     if dumps.iter().any(|dump| dump.uncovered > 0) {

@@ -192,6 +192,7 @@ impl Settings {
             self.request_deadline.as_millis(),
         ));
         text.push_str(&format!("segment_history: {}s\n", WINDOW.as_secs()));
+        text.push_str(&format!("changes: {}s\n", crate::mirror::KEPT.as_secs()));
         if scenario.backups {
             text.push_str("backups: [{every: 1m, keep: 2}]\n");
         }

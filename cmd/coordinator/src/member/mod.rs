@@ -362,7 +362,7 @@ impl Counts {
         let metrics = serving.metrics();
         let (reads, writes) = (metrics.read_latency.counts(), metrics.write_latency.counts());
         let ended = [&metrics.read_latency, &metrics.change_latency, &metrics.sql_latency];
-        let begun = [&metrics.writes, &metrics.listings, &metrics.held]
+        let begun = [&metrics.writes, &metrics.listings, &metrics.polls, &metrics.held]
             .map(|count| count.load(Ordering::Relaxed));
         let activity = ended.into_iter().flat_map(Latency::counts).chain(begun).sum();
         Self {

@@ -5,6 +5,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -206,8 +207,13 @@ impl Nodes {
     /// The nodes are asked in the order that snapshotters follow, because any other node would take
     /// the snapshot over. If nodes hang, the call lasts for as many deadlines as there are
     /// partitions. A caller that cannot wait drops the future.
-    pub async fn steps(&self, document: &Published, steps: BTreeMap<PartitionId, Vec<NodeId>>) {
-        self.steps_at(Pace::Gentle, document, steps).await;
+    /// Returns the number of partitions for which no node took one.
+    pub async fn steps(
+        &self,
+        document: &Published,
+        steps: BTreeMap<PartitionId, Vec<NodeId>>,
+    ) -> usize {
+        self.steps_at(Pace::Gentle, document, steps).await
     }
 
     /// [`Self::steps`] at the given pace.
@@ -216,7 +222,8 @@ impl Nodes {
         pace: Pace,
         document: &Published,
         steps: BTreeMap<PartitionId, Vec<NodeId>>,
-    ) {
+    ) -> usize {
+        let left = AtomicUsize::new(steps.len());
         let (at_once, rest_max) = match pace {
             Pace::Gentle => (at_once(&steps).min(fewest_sets(document)), REST_MAX),
             Pace::Urgent => (2 * at_once(&steps), Duration::ZERO),
@@ -229,7 +236,10 @@ impl Nodes {
                     let address = target.rpc_address().to_string();
                     let request = Request::ForceStep { partition };
                     match self.call(document, (node, &address), STORE_DEADLINE, request).await {
-                        Ok(_) => break,
+                        Ok(_) => {
+                            left.fetch_sub(1, Ordering::Relaxed);
+                            break;
+                        }
                         Err(error) => {
                             tracing::debug!(%node, %partition, "no step: {}", error.message);
                         }
@@ -238,6 +248,7 @@ impl Nodes {
                 sleep((3 * begun.elapsed()).min(rest_max)).await;
             })
             .await;
+        left.into_inner()
     }
 }
 

@@ -274,6 +274,15 @@ impl Grant {
 
     /// Counts the request. Checks that the token is still in force and within its rate.
     pub(crate) fn request(&mut self, now_micros: u64) -> Result<(), Refusal> {
+        self.renew()?;
+        match &self.token {
+            Shown::OfFile(token) => token.count(now_micros).map_err(Refusal::Rate),
+            Shown::Signed(token) => token.count(now_micros),
+        }
+    }
+
+    /// Takes the token's rights from the files as they are now. Fails if they no longer have it.
+    pub(crate) fn renew(&mut self) -> Result<(), Refusal> {
         let generation = self.access.generation.load(Ordering::Acquire);
         if generation != self.generation {
             self.token = match &self.token {
@@ -285,10 +294,7 @@ impl Grant {
             };
             self.generation = generation;
         }
-        match &self.token {
-            Shown::OfFile(token) => token.count(now_micros).map_err(Refusal::Rate),
-            Shown::Signed(token) => token.count(now_micros),
-        }
+        Ok(())
     }
 
     /// Checks that the token has `scope`.

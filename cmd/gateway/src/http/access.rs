@@ -118,10 +118,11 @@ fn check(
     request: &Request<Body>,
 ) -> Result<Option<Grant>, Denial> {
     let path = request.uri().path();
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    // Load balancers probe these paths, and the status page's files are the same everywhere: no
-    // stored data.
-    if matches!(path, "/" | "/healthz" | "/readyz") || path.starts_with("/page/") {
+    let reads =
+        matches!(*request.method(), Method::GET | Method::HEAD) || request.method() == "PROPFIND";
+    // Load balancers probe these paths, and the other files are the same everywhere: no stored data.
+    if matches!(path, "/" | "/healthz" | "/readyz" | "/openapi.json") || path.starts_with("/page/")
+    {
         return Ok(None);
     }
     // This route checks tokens itself.
@@ -141,6 +142,8 @@ fn check(
         _ if grant.is_signed() => Err(Refusal::Database),
         // The route checks each item by itself.
         ("/batch", _) => Ok(()),
+        // The route checks the prefix.
+        ("/changes" | "/changes/", _) => grant.may(Scope::Read),
         ("/cluster" | "/metrics" | "/events", _) => grant.may(Scope::Monitor),
         ("/log-level" | "/admin/claim", _) if reads => grant.may(Scope::Monitor),
         ("/log-level" | "/admin/claim" | "/files" | "/debug/pprof/profile", _) => {

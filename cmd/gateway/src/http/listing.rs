@@ -1,4 +1,4 @@
-//! `GET /values/`: the list of values, in the order of their keys.
+//! `/values/`: lists the values with a prefix in the order of their keys, or deletes them.
 //!
 //! The answer is sent while it is gathered. So the time to the first byte and this process's memory
 //! do not depend on the number of values.
@@ -9,32 +9,41 @@
 use std::{io, sync::Arc};
 
 use axum::{
+    Json,
     body::Body,
     extract::State,
     http::{HeaderMap, HeaderValue, Method, Request, header, request::Parts},
     response::{IntoResponse, Response},
 };
-use base64::{Engine as _, prelude::BASE64_STANDARD};
-use bytes::{BufMut, Bytes, BytesMut};
-use futures::stream;
+use bytes::{BufMut, Bytes};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
-use tako_node_core::replication::{List, Lister, RequestError};
+use tako_flatbuf::Record;
+use tako_node_core::replication::{List, Lister, Read, RequestError};
 use tako_types::{
-    DELETED_SEGMENT_EXPIRY, NAMESPACE_SEGMENTS, NAMESPACE_VALUES, RecordStat, limits::KEY_BYTES_MAX,
+    NAMESPACE_SEGMENTS, NAMESPACE_VALUES, RecordStat, StoredKey, limits::KEY_BYTES_MAX,
 };
 
 use super::{
     access::refused,
     key::{Plus, decode, encode},
     problem::Problem,
+    row,
     sql::is_on,
     values::on_values,
 };
-use crate::{Gateway, access::Grant};
+use crate::{
+    Gateway,
+    access::{Grant, Scope},
+};
 
 const LIMIT_DEFAULT: usize = 1_000;
 /// Values that are gathered before they are sent.
 const AT_ONCE: usize = 1_000;
+/// The same with `values=true`.
+const AT_ONCE_WITH_VALUES: usize = 64;
+/// Longest value that `values=true` returns.
+const VALUE_BYTES_MAX: u64 = 16 << 10;
 const LINES_TYPE: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,19 +59,53 @@ struct ListParameters {
     format: Format,
     /// True for the deleted segments that have a history.
     wants_deleted: bool,
+    wants_values: bool,
+    r: Option<usize>,
 }
 
-/// Answers GET and HEAD with a listing. Other methods go to [`on_values`], which refuses the empty key.
+/// Answers GET, HEAD and DELETE. Other methods go to [`on_values`], which refuses the empty key.
 pub(super) async fn on_listing(
     State(gateway): State<Arc<Gateway>>,
     request: Request<Body>,
 ) -> Response {
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+    if !matches!(*request.method(), Method::GET | Method::HEAD | Method::DELETE) {
         return on_values(State(gateway), request).await;
     }
     let (head, _) = request.into_parts();
-    let values = (NAMESPACE_VALUES, "values");
-    list(gateway, &head, values).await.unwrap_or_else(IntoResponse::into_response)
+    let result = match head.method {
+        Method::DELETE => Box::pin(delete(&gateway, &head)).await,
+        _ => list(gateway, &head, (NAMESPACE_VALUES, "values")).await,
+    };
+    result.unwrap_or_else(IntoResponse::into_response)
+}
+
+async fn delete(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
+    let query = head.uri.query().unwrap_or_default();
+    // Any other option or condition would be ignored, and more would be deleted than the client meant.
+    let has_condition =
+        [header::IF_MATCH, header::IF_NONE_MATCH].iter().any(|it| head.headers.contains_key(it));
+    if !query.starts_with("prefix=") || query.contains('&') || has_condition {
+        return Err(Problem::invalid(
+            "the key is empty; write it after /values/, or delete many with ?prefix= and no other option",
+        ));
+    }
+    let prefix = query_of(head, NAMESPACE_VALUES)?.list.prefix;
+    if prefix.is_empty() {
+        return Err(Problem::invalid(
+            "the prefix is empty, so it would delete every value; name one",
+        ));
+    }
+    if let Some(grant) = head.extensions.get::<Grant>() {
+        grant.may_touch(Scope::Write, &prefix).map_err(|refusal| refused(&refusal))?;
+    }
+    let mut deleted = 0;
+    match gateway.delete_all(prefix, &mut deleted).await {
+        Ok(()) => Ok(Json(json!({ "deleted": deleted })).into_response()),
+        Err(error) => {
+            let text = format!("{error}; repeat the request to delete the rest");
+            Err(Problem::from(error).detail(text).field("deleted", deleted))
+        }
+    }
 }
 
 /// Lists the keys of a namespace. `name` is the name of the list in the JSON document.
@@ -71,7 +114,8 @@ pub(super) async fn list(
     head: &Parts,
     (namespace, name): (u8, &'static str),
 ) -> Result<Response, Problem> {
-    let ListParameters { list, limit, format, wants_deleted } = query_of(head, namespace)?;
+    let ListParameters { list, limit, format, wants_deleted, wants_values, r } =
+        query_of(head, namespace)?;
     if let Some(grant) = head.extensions.get::<Grant>()
         && let Err(refusal) = grant.may_list(&list.prefix)
     {
@@ -85,10 +129,10 @@ pub(super) async fn list(
     if head.method == Method::HEAD {
         return Ok(headers.into_response());
     }
-    let lister = gateway.serving.list(list);
+    let lister = gateway.serving.list(list).with_r(r);
     let lister = if wants_deleted { lister.of_deleted_segments() } else { lister };
     let (stage, last) = (Stage::Begins, None);
-    let mut rows = Rows { gateway, lister, name, left: limit, format, stage, last };
+    let mut rows = Rows { gateway, lister, name, left: limit, format, wants_values, stage, last };
     // Errors before the first byte are reported by the HTTP status.
     let first = rows.piece().await?;
     if rows.stage == Stage::Ended {
@@ -104,7 +148,7 @@ pub(super) async fn list(
         };
         Some((piece, rows))
     });
-    let whole = stream::StreamExt::chain(stream::iter([Ok::<_, io::Error>(first)]), rest);
+    let whole = stream::iter([Ok::<_, io::Error>(first)]).chain(rest);
     Ok((headers, Body::from_stream(whole)).into_response())
 }
 
@@ -115,6 +159,8 @@ fn query_of(head: &Parts, namespace: u8) -> Result<ListParameters, Problem> {
         limit: LIMIT_DEFAULT,
         format: accepted(&head.headers),
         wants_deleted: false,
+        wants_values: false,
+        r: None,
     };
     for pair in head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -128,6 +174,11 @@ fn query_of(head: &Parts, namespace: u8) -> Result<ListParameters, Problem> {
             "prefix" => query.list.prefix = value,
             "deleted" if namespace == NAMESPACE_SEGMENTS => {
                 query.wants_deleted = is_on(name, text)?
+            }
+            "values" if namespace == NAMESPACE_VALUES => query.wants_values = is_on(name, text)?,
+            "r" => {
+                let wrong = |_| Problem::invalid(format!("r={text}: not a number of replicas"));
+                query.r = Some(text.parse().map_err(wrong)?);
             }
             "after" => query.list.after = Some(value),
             "limit" => {
@@ -147,7 +198,7 @@ fn query_of(head: &Parts, namespace: u8) -> Result<ListParameters, Problem> {
             }
             _ => {
                 return Err(Problem::invalid(format!(
-                    "{name} is unknown; use prefix, after, limit or format (to read a \
+                    "{name} is unknown; use prefix, after, limit, values, r or format (to read a \
                      value, put its key after /values/)"
                 )));
             }
@@ -179,6 +230,7 @@ struct Rows {
     /// Number of values that the client's limit still allows.
     left: usize,
     format: Format,
+    wants_values: bool,
     stage: Stage,
     /// The last key that was sent.
     last: Option<Bytes>,
@@ -189,25 +241,32 @@ impl Rows {
     async fn piece(&mut self) -> Result<Bytes, RequestError> {
         let serving = &self.gateway.serving;
         let deadline = self.gateway.deadline();
-        let is_last = self.left <= AT_ONCE;
+        let at_once = if self.wants_values { AT_ONCE_WITH_VALUES } else { AT_ONCE };
+        let is_last = self.left <= at_once;
         // The last page asks for one value more than it sends, to learn if the listing goes on.
-        let wanted = if is_last { self.left.saturating_add(1) } else { AT_ONCE };
+        let wanted = if is_last { self.left.saturating_add(1) } else { at_once };
         let mut page = self.lister.next(serving, wanted, deadline).await?;
         let ended = page.len() < wanted;
         if is_last {
             page.truncate(self.left);
         }
         self.left -= page.len();
-        let mut out = BytesMut::new();
-        let begins = self.stage == Stage::Begins;
-        if begins && self.format == Format::Json {
+        let records = match self.wants_values {
+            true => Box::pin(short_values(&self.gateway, &page)).await?,
+            false => Vec::new(),
+        };
+        let mut out = Vec::with_capacity(128 * (page.len() + 1));
+        if self.stage == Stage::Begins && self.format == Format::Json {
             out.put_slice(format!("{{\"{}\":[", self.name).as_bytes());
         }
         for (n, (key, stat)) in page.iter().enumerate() {
             if self.format == Format::Json {
-                out.put_slice(if begins && n == 0 { b"\n" } else { b",\n" });
+                out.put_slice(if self.stage == Stage::Begins && n == 0 { b"\n" } else { b",\n" });
             }
-            put_json(&mut out, &row(key, stat));
+            match records.get(n).and_then(Option::as_ref) {
+                Some(record) => row::put_value(&mut out, key, &record.stat(), Some(record)),
+                None => row::put_value(&mut out, key, stat, None),
+            }
             if self.format == Format::Lines {
                 out.put_u8(b'\n');
             }
@@ -231,7 +290,7 @@ impl Rows {
                 }
             }
         }
-        Ok(out.freeze())
+        Ok(out.into())
     }
 
     /// Ends the body after an error.
@@ -243,31 +302,34 @@ impl Rows {
             Format::Json => Err(io::Error::other(error.to_string())),
             Format::Lines => {
                 let next = self.last.as_ref().map(|key| encode(key));
-                let mut out = BytesMut::new();
+                let mut out = Vec::new();
                 put_json(&mut out, &json!({ "error": error.to_string(), "next": next }));
                 out.put_u8(b'\n');
-                Ok(out.freeze())
+                Ok(out.into())
             }
         }
     }
 }
 
-fn row(key: &Bytes, stat: &RecordStat) -> Value {
-    let mut row = json!({
-        "version": stat.version.to_string(),
-        "timestamp": stat.version.micros,
-        "bytes": stat.value_bytes,
+/// The record of each key, if it has a short value now.
+async fn short_values(
+    gateway: &Gateway,
+    page: &[(Bytes, RecordStat)],
+) -> Result<Vec<Option<Record>>, RequestError> {
+    let is_short = |stat: &RecordStat| {
+        stat.value_bytes <= VALUE_BYTES_MAX && stat.is_live_at(gateway.serving.clock().now_micros())
+    };
+    let keys = page
+        .iter()
+        .map(|(key, stat)| StoredKey::new(NAMESPACE_VALUES, key).ok().filter(|_| is_short(stat)));
+    let reads = stream::iter(keys.collect::<Vec<_>>()).map(|key| async move {
+        let Some(key) = key else { return Ok(None) };
+        let found = gateway.get(&Read { key, r: None }, gateway.deadline()).await?;
+        Ok(found.filter(|record| is_short(&record.stat())))
     });
-    match std::str::from_utf8(key) {
-        Ok(text) => row["key"] = text.into(),
-        Err(_) => row["key_base64"] = BASE64_STANDARD.encode(key).into(),
-    }
-    if ![0, DELETED_SEGMENT_EXPIRY].contains(&stat.expires_at_micros) {
-        row["expires_at"] = stat.expires_at_micros.into();
-    }
-    row
+    reads.buffered(AT_ONCE_WITH_VALUES).try_collect().await
 }
 
-fn put_json(out: &mut BytesMut, value: &Value) {
+fn put_json(out: &mut Vec<u8>, value: &Value) {
     out.put_slice(value.to_string().as_bytes());
 }

@@ -3,6 +3,7 @@
 mod access;
 mod batch;
 mod body;
+mod changes;
 mod claim;
 mod cluster;
 mod db;
@@ -17,10 +18,12 @@ mod lag;
 mod layout;
 mod listing;
 mod metrics;
+mod openapi;
 mod outgoing;
 mod page;
 mod problem;
 mod profile;
+mod row;
 mod segments;
 mod sleep;
 mod sql;
@@ -59,6 +62,7 @@ pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
     let for_operators = Router::new()
         .route("/", get(page::on_page).fallback(on_other_method))
         .route("/page/{part}", get(page::on_part).fallback(on_other_method))
+        .route("/openapi.json", get(openapi::on_openapi).fallback(on_other_method))
         .route("/healthz", get(cluster::on_healthz).fallback(on_other_method))
         .route("/readyz", get(cluster::on_readyz).fallback(on_other_method))
         .route("/metrics", get(metrics::on_metrics).fallback(on_other_method))
@@ -75,6 +79,8 @@ pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
 fn with_data_routes(others: Router, gateway: Arc<Gateway>) -> Router {
     let routes = Router::new()
         .route("/values/", any(listing::on_listing))
+        .route("/changes/", any(changes::on_changes))
+        .route("/changes", any(changes::on_changes))
         .route("/sql/", any(sql::on_sql))
         .route("/sql/{*id}", any(sql::on_sql))
         .route("/segments/", any(segments::on_segments))
@@ -108,8 +114,8 @@ async fn on_nothing(method: Method, uri: Uri) -> Response {
     let path = uri.path();
     Problem::new(StatusCode::NOT_FOUND, "not found")
         .detail(format!(
-            "{method} {path} is unknown; the paths are /, /values/<key>, /values/?prefix=, /stat/<key>, \
-             /store/<key>, /sql/<id>, /db/<id>/, /segments/<id>, /schemas/<id>, /files, /batch, /cluster, /events, /log-level, /metrics, /healthz and /readyz"
+            "{method} {path} is unknown; the paths are /, /values/<key>, /values/?prefix=, /changes/, /stat/<key>, \
+             /store/<key>, /sql/<id>, /db/<id>/, /segments/<id>, /schemas/<id>, /files, /batch, /cluster, /events, /log-level, /metrics, /healthz, /readyz and /openapi.json"
         ))
         .into_response()
 }

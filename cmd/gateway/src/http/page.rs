@@ -31,7 +31,7 @@ const PAGE: Asset = Asset {
 };
 
 /// Files that the page loads, by their names below `/page/`.
-const PARTS: [Asset; 12] = [
+const PARTS: [Asset; 13] = [
     Asset {
         name: "status.css",
         content_type: "text/css; charset=utf-8",
@@ -43,6 +43,7 @@ const PARTS: [Asset; 12] = [
     script("events.js", include_str!("page/events.js")),
     script("segments.js", include_str!("page/segments.js")),
     script("browse.js", include_str!("page/browse.js")),
+    script("keys.js", include_str!("page/keys.js")),
     script("data.js", include_str!("page/data.js")),
     script("dom.js", include_str!("page/dom.js")),
     script("metrics.js", include_str!("page/metrics.js")),

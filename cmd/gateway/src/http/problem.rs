@@ -66,6 +66,19 @@ impl Problem {
         (self.status, headers, self.detail)
     }
 
+    /// The body of the answer.
+    pub(crate) fn json(&self) -> serde_json::Value {
+        let mut body = serde_json::json!({
+            "title": self.title,
+            "status": self.status.as_u16(),
+            "detail": self.detail,
+        });
+        if let Some(field) = &self.field {
+            body[field.0] = field.1.clone();
+        }
+        body
+    }
+
     pub(crate) fn invalid(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad request").detail(detail)
     }
@@ -88,15 +101,8 @@ impl From<RequestError> for Problem {
 }
 
 impl IntoResponse for Problem {
-    fn into_response(mut self) -> Response {
-        let mut body = serde_json::json!({
-            "title": self.title,
-            "status": self.status.as_u16(),
-            "detail": self.detail,
-        });
-        if let Some(field) = self.field.take() {
-            body[field.0] = field.1;
-        }
+    fn into_response(self) -> Response {
+        let body = self.json();
         let (status, mut headers, _) = self.into_parts();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         (status, headers, format!("{body}\n")).into_response()

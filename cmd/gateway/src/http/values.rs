@@ -1,15 +1,17 @@
 //! `/values/<key>` and `/stat/<key>`, compatible with the interface of the old Tako.
 
 mod conditions;
+mod dav;
 #[cfg(any(test, feature = "testing"))]
 pub(super) mod fuzz;
 mod media;
 mod part;
+mod state_lock;
 
 use std::{
     fmt::Write as _,
     sync::Arc,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use axum::{
@@ -73,9 +75,11 @@ pub(super) struct ValueQuery {
     pub(super) r: Option<usize>,
     w: Option<usize>,
     ttl: Option<Duration>,
+    /// The id of the state's lock, which Terraform sends.
+    lock: Option<String>,
 }
 
-/// Handles GET, HEAD, PUT, POST and DELETE of a value.
+/// Handles the requests for one value.
 pub(super) async fn on_values(
     State(gateway): State<Arc<Gateway>>,
     request: Request<Body>,
@@ -86,7 +90,12 @@ pub(super) async fn on_values(
         Method::GET | Method::HEAD => get(&gateway, &head).await,
         Method::PUT | Method::POST => Box::pin(put(&gateway, &head, body)).await,
         Method::DELETE => Box::pin(delete(&gateway, &head)).await,
-        _ => Err(Problem::method("GET, HEAD, PUT, POST, DELETE")),
+        _ => match head.method.as_str() {
+            "LOCK" | "UNLOCK" => Box::pin(state_lock::answer(&gateway, &head, body)).await,
+            "PROPFIND" => Box::pin(dav::properties(&gateway, &head)).await,
+            "MKCOL" => Ok(StatusCode::CREATED.into_response()),
+            _ => Err(Problem::method("GET, HEAD, PUT, POST, DELETE")),
+        },
     };
     result.unwrap_or_else(IntoResponse::into_response)
 }
@@ -143,12 +152,17 @@ async fn put(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Pr
     let query = query_of(head)?;
     let condition = condition_of(&head.headers, &query)?;
     let timestamp_micros = timestamp_of(&head.headers)?;
-    let ttl = ttl_of(&head.headers, &query)?;
+    let document = gateway.serving.replica_client().config.current();
+    let settings = &document.config.cluster;
+    let ttl = ttl_of(&head.headers, &query)?.or_else(|| settings.ttl_of(&key.name()[1..]));
     let content_type = media_of(&head.headers)?;
-    let limit = gateway.serving.replica_client().config.current().config.cluster.value_bytes_max;
-    let limit = (limit, "value_bytes_max in the configuration");
+    let limit = (settings.value_bytes_max, "value_bytes_max in the configuration");
+    drop(document);
     let copies = copies_for(head, WRITE_COPIES);
     let received = receive_for(gateway, &head.headers, body, limit, copies).await?;
+    if let Some(id) = &query.lock {
+        Box::pin(state_lock::check(gateway, &key, id)).await?;
+    }
     let now = gateway.serving.clock().now_micros();
     let expires_at_micros =
         ttl.map_or(0, |ttl| now.saturating_add(u64::try_from(ttl.as_micros()).unwrap_or(u64::MAX)));
@@ -179,6 +193,9 @@ async fn put(gateway: &Gateway, head: &Parts, body: Body) -> Result<Response, Pr
 async fn delete(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
     let key = key_of(gateway, head.uri.path(), VALUES)?;
     let query = query_of(head)?;
+    if let Some(id) = &query.lock {
+        Box::pin(state_lock::check(gateway, &key, id)).await?;
+    }
     if let Some(condition) = condition_of(&head.headers, &query)? {
         let head = RecordHead { kind: Kind::Tombstone, ..UNSTAMPED };
         let change = Change::new(condition, Record::encode(&key, head, None, &[]));
@@ -229,8 +246,7 @@ pub(super) fn version_headers(version: Version) -> HeaderMap {
     let tagged = text.len();
     let _ = write!(text, "{:012}", version.micros);
     let stamped = text.len();
-    let written = UNIX_EPOCH + Duration::from_micros(version.micros.min(LAST_DATE_MICROS));
-    let _ = write!(text, "{}", httpdate::HttpDate::from(written));
+    let _ = write!(text, "{}", httpdate::HttpDate::from(written_at(version)));
     let text = Bytes::from(text);
     let mut headers = HeaderMap::with_capacity(8);
     let mut put = |name, part| {
@@ -256,6 +272,10 @@ pub(super) fn refuse_part(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// The end of the year 9999, the latest date that HTTP can write.
 const LAST_DATE_MICROS: u64 = 253_402_300_799_000_000;
+
+fn written_at(version: Version) -> SystemTime {
+    UNIX_EPOCH + Duration::from_micros(version.micros.min(LAST_DATE_MICROS))
+}
 
 fn timestamp_of(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let Some(value) = headers.get(TIMESTAMP) else { return Ok(None) };
@@ -304,6 +324,7 @@ pub(super) fn query_of(head: &Parts) -> Result<ValueQuery, Problem> {
         match name {
             "r" => query.r = number()?,
             "w" => query.w = number()?,
+            "ID" => query.lock = Some(value.to_owned()),
             "ttl" => query.ttl = Some(parse_ttl(value).ok_or_else(bad_ttl)?),
             _ => {
                 return Err(Problem::invalid(format!(

@@ -100,6 +100,8 @@ fn a_cluster_sleeps_in_s3_and_one_empty_node_wakes_it() {
     cluster.start();
     let nodes = ["a", "b", "c"].map(|machine| cluster.join(machine));
     must_have(&cluster, &["j1", "j2", "j3"]);
+    let feed = |query: &str| crate::support::json(cluster.proxy, &format!("/changes/?{query}"));
+    let cursor = wait_for("a cursor", || Some(feed("")?["cursor"].as_str()?.to_owned()));
     (0..20).for_each(|n| must_put(cluster.proxy, &format!("k{n}"), "value"));
 
     wait_for("the wish to sleep", || {
@@ -115,6 +117,8 @@ fn a_cluster_sleeps_in_s3_and_one_empty_node_wakes_it() {
     for n in 0..23 {
         assert_eq!(must_get(cluster.proxy, &format!("k{n}")).as_deref(), Some("value"));
     }
+    let changed = crate::support::json(cluster.proxy, &format!("/changes/?cursor={cursor}"));
+    assert_eq!(changed.expect("an answer")["changes"].as_array().map(Vec::len), Some(23));
     must_put(cluster.proxy, "k0", "awake");
 }
 

@@ -22,6 +22,7 @@ mod memory;
 mod migrate;
 mod migration;
 mod old_systems;
+mod recipes;
 mod s3;
 #[path = "../../../../snapshot/tests/s3_server/mod.rs"]
 #[allow(unreachable_pub, reason = "shared with another package's tests by path")]

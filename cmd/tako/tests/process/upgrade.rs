@@ -140,7 +140,11 @@ fn last_release() -> Option<PathBuf> {
 fn use_history_and_give_it_up(cluster: &Cluster, old: &Path) {
     let status = |method, path| http(method, cluster.proxy, path, b"").expect("an answer").0;
     assert_eq!(status("GET", "/segments/ledger?history"), 400, "nothing changes unasked");
+    assert_eq!(status("GET", "/changes/"), 409);
     cluster.must_order(&["ctl", "activate"]);
+    let now = wait_for("the feed", || {
+        crate::support::json(cluster.proxy, "/changes/")?["cursor"].as_str().map(str::to_owned)
+    });
     wait_for("a mark", || (status("POST", "/segments/ledger?mark=whole") == 200).then_some(()));
     sql(cluster.proxy, "ledger", Some("mistake"), "DELETE FROM rounds");
     assert_eq!(status("POST", "/segments/ledger?restore&at=whole"), 200);
@@ -150,6 +154,21 @@ fn use_history_and_give_it_up(cluster: &Cluster, old: &Path) {
     let coordinator = format!("127.0.0.1:{}", cluster.coordinator);
     let done = Command::new(old).args(["ctl", "get", "while-0", "-c", &coordinator]).output();
     assert_eq!(done.expect("it runs").stdout, b"p1");
+    let changed = crate::support::json(
+        cluster.proxy,
+        &format!("/changes/?segments&prefix=gone&wait=1m&cursor={now}"),
+    );
+    assert_eq!(changed.expect("an answer")["changes"][0]["deleted"], true);
+    // The backup's steps write change rows, which the old release's scrub must not find.
+    let store = cluster.var().join("store");
+    cluster.must_order(&[
+        "ctl",
+        "backup",
+        "create",
+        "active",
+        "--store",
+        store.to_str().expect("text"),
+    ]);
     cluster.must_order(&["ctl", "deactivate"]);
 }
 
@@ -206,6 +225,8 @@ fn a_cluster_rolls_from_the_last_release_to_this_one_and_back() {
                 (0..=round).all(|n| must_get(port, &format!("while-{n}")).is_some()),
                 "{round}"
             );
+            let listed = crate::support::json(port, "/values/?prefix=while-0").expect("a listing");
+            assert_eq!(listed["values"][0]["key"], "while-0");
             let all = sql(port, "ledger", None, "SELECT count(*), min(length(filler)) FROM rounds");
             assert_eq!(all, Some(json!([[round + 1, 40_000]])));
         }
@@ -217,4 +238,5 @@ fn a_cluster_rolls_from_the_last_release_to_this_one_and_back() {
         }
     }
     assert_eq!(sql(cluster.proxy, "ledger", None, "PRAGMA integrity_check"), Some(json!([["ok"]])));
+    cluster.must_order(&["ctl", "scrub"]);
 }

@@ -6,10 +6,10 @@ extern crate alloc;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_BODY: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_BODY: u8 = 40;
+pub const ENUM_MAX_BODY: u8 = 42;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_BODY: [Body; 41] = [
+pub const ENUM_VALUES_BODY: [Body; 43] = [
   Body::NONE,
   Body::HelloRequest,
   Body::HelloAnswer,
@@ -51,6 +51,8 @@ pub const ENUM_VALUES_BODY: [Body; 41] = [
   Body::SegmentRequest,
   Body::SegmentAnswer,
   Body::HotKeysAnswer,
+  Body::ChangesRequest,
+  Body::ChangesAnswer,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -99,9 +101,11 @@ impl Body {
   pub const SegmentRequest: Self = Self(38);
   pub const SegmentAnswer: Self = Self(39);
   pub const HotKeysAnswer: Self = Self(40);
+  pub const ChangesRequest: Self = Self(41);
+  pub const ChangesAnswer: Self = Self(42);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 40;
+  pub const ENUM_MAX: u8 = 42;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::HelloRequest,
@@ -144,6 +148,8 @@ impl Body {
     Self::SegmentRequest,
     Self::SegmentAnswer,
     Self::HotKeysAnswer,
+    Self::ChangesRequest,
+    Self::ChangesAnswer,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -189,6 +195,8 @@ impl Body {
       Self::SegmentRequest => Some("SegmentRequest"),
       Self::SegmentAnswer => Some("SegmentAnswer"),
       Self::HotKeysAnswer => Some("HotKeysAnswer"),
+      Self::ChangesRequest => Some("ChangesRequest"),
+      Self::ChangesAnswer => Some("ChangesAnswer"),
       _ => None,
     }
   }
@@ -2088,6 +2096,7 @@ impl<'a> TailAnswer<'a> {
   pub const VT_ORIGINS: ::flatbuffers::VOffsetT = 22;
   pub const VT_CRCS: ::flatbuffers::VOffsetT = 24;
   pub const VT_PROMISED: ::flatbuffers::VOffsetT = 26;
+  pub const VT_LOST_IN: ::flatbuffers::VOffsetT = 28;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2099,6 +2108,7 @@ impl<'a> TailAnswer<'a> {
     args: &'args TailAnswerArgs<'args>
   ) -> ::flatbuffers::WIPOffset<TailAnswer<'bldr>> {
     let mut builder = TailAnswerBuilder::new(_fbb);
+    builder.add_lost_in(args.lost_in);
     builder.add_step(args.step);
     builder.add_upto(args.upto);
     builder.add_incarnation(args.incarnation);
@@ -2199,6 +2209,13 @@ impl<'a> TailAnswer<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<VersionPair>(TailAnswer::VT_PROMISED, None)}
   }
+  #[inline]
+  pub fn lost_in(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(TailAnswer::VT_LOST_IN, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for TailAnswer<'_> {
@@ -2219,6 +2236,7 @@ impl ::flatbuffers::Verifiable for TailAnswer<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("origins", Self::VT_ORIGINS, true)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("crcs", Self::VT_CRCS, true)?
      .visit_field::<VersionPair>("promised", Self::VT_PROMISED, false)?
+     .visit_field::<u64>("lost_in", Self::VT_LOST_IN, false)?
      .finish();
     Ok(())
   }
@@ -2236,6 +2254,7 @@ pub struct TailAnswerArgs<'a> {
     pub origins: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
     pub crcs: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
     pub promised: Option<&'a VersionPair>,
+    pub lost_in: u64,
 }
 impl<'a> Default for TailAnswerArgs<'a> {
   #[inline]
@@ -2253,6 +2272,7 @@ impl<'a> Default for TailAnswerArgs<'a> {
       origins: None, // required field
       crcs: None, // required field
       promised: None,
+      lost_in: 0,
     }
   }
 }
@@ -2311,6 +2331,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> TailAnswerBuilder<'a, 'b, A> 
     self.fbb_.push_slot_always::<&VersionPair>(TailAnswer::VT_PROMISED, promised);
   }
   #[inline]
+  pub fn add_lost_in(&mut self, lost_in: u64) {
+    self.fbb_.push_slot::<u64>(TailAnswer::VT_LOST_IN, lost_in, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> TailAnswerBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     TailAnswerBuilder {
@@ -2345,6 +2369,7 @@ impl ::core::fmt::Debug for TailAnswer<'_> {
       ds.field("origins", &self.origins());
       ds.field("crcs", &self.crcs());
       ds.field("promised", &self.promised());
+      ds.field("lost_in", &self.lost_in());
       ds.finish()
   }
 }
@@ -6483,6 +6508,8 @@ impl<'a> ListRequest<'a> {
   pub const VT_PREFIX: ::flatbuffers::VOffsetT = 8;
   pub const VT_AFTER: ::flatbuffers::VOffsetT = 10;
   pub const VT_LIMIT: ::flatbuffers::VOffsetT = 12;
+  pub const VT_WHOLE: ::flatbuffers::VOffsetT = 14;
+  pub const VT_TAILS: ::flatbuffers::VOffsetT = 16;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -6494,6 +6521,8 @@ impl<'a> ListRequest<'a> {
     args: &'args ListRequestArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ListRequest<'bldr>> {
     let mut builder = ListRequestBuilder::new(_fbb);
+    if let Some(x) = args.tails { builder.add_tails(x); }
+    if let Some(x) = args.whole { builder.add_whole(x); }
     builder.add_limit(args.limit);
     if let Some(x) = args.after { builder.add_after(x); }
     if let Some(x) = args.prefix { builder.add_prefix(x); }
@@ -6538,6 +6567,20 @@ impl<'a> ListRequest<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u32>(ListRequest::VT_LIMIT, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn whole(&self) -> Option<::flatbuffers::Vector<'a, u16>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u16>>>(ListRequest::VT_WHOLE, None)}
+  }
+  #[inline]
+  pub fn tails(&self) -> Option<::flatbuffers::Vector<'a, u16>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u16>>>(ListRequest::VT_TAILS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ListRequest<'_> {
@@ -6551,6 +6594,8 @@ impl ::flatbuffers::Verifiable for ListRequest<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("prefix", Self::VT_PREFIX, true)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("after", Self::VT_AFTER, false)?
      .visit_field::<u32>("limit", Self::VT_LIMIT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u16>>>("whole", Self::VT_WHOLE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u16>>>("tails", Self::VT_TAILS, false)?
      .finish();
     Ok(())
   }
@@ -6561,6 +6606,8 @@ pub struct ListRequestArgs<'a> {
     pub prefix: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub after: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub limit: u32,
+    pub whole: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u16>>>,
+    pub tails: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u16>>>,
 }
 impl<'a> Default for ListRequestArgs<'a> {
   #[inline]
@@ -6571,6 +6618,8 @@ impl<'a> Default for ListRequestArgs<'a> {
       prefix: None, // required field
       after: None,
       limit: 0,
+      whole: None,
+      tails: None,
     }
   }
 }
@@ -6601,6 +6650,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ListRequestBuilder<'a, 'b, A>
     self.fbb_.push_slot::<u32>(ListRequest::VT_LIMIT, limit, 0);
   }
   #[inline]
+  pub fn add_whole(&mut self, whole: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u16>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ListRequest::VT_WHOLE, whole);
+  }
+  #[inline]
+  pub fn add_tails(&mut self, tails: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u16>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ListRequest::VT_TAILS, tails);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ListRequestBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ListRequestBuilder {
@@ -6624,6 +6681,8 @@ impl ::core::fmt::Debug for ListRequest<'_> {
       ds.field("prefix", &self.prefix());
       ds.field("after", &self.after());
       ds.field("limit", &self.limit());
+      ds.field("whole", &self.whole());
+      ds.field("tails", &self.tails());
       ds.finish()
   }
 }
@@ -6651,6 +6710,8 @@ impl<'a> ListAnswer<'a> {
   pub const VT_UPTO: ::flatbuffers::VOffsetT = 14;
   pub const VT_STEP: ::flatbuffers::VOffsetT = 16;
   pub const VT_VOTING: ::flatbuffers::VOffsetT = 18;
+  pub const VT_STEPS: ::flatbuffers::VOffsetT = 20;
+  pub const VT_DELETED: ::flatbuffers::VOffsetT = 22;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -6663,6 +6724,8 @@ impl<'a> ListAnswer<'a> {
   ) -> ::flatbuffers::WIPOffset<ListAnswer<'bldr>> {
     let mut builder = ListAnswerBuilder::new(_fbb);
     builder.add_step(args.step);
+    if let Some(x) = args.deleted { builder.add_deleted(x); }
+    if let Some(x) = args.steps { builder.add_steps(x); }
     if let Some(x) = args.upto { builder.add_upto(x); }
     if let Some(x) = args.value_bytes { builder.add_value_bytes(x); }
     if let Some(x) = args.expires_at_micros { builder.add_expires_at_micros(x); }
@@ -6730,6 +6793,20 @@ impl<'a> ListAnswer<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(ListAnswer::VT_VOTING, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn steps(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(ListAnswer::VT_STEPS, None)}
+  }
+  #[inline]
+  pub fn deleted(&self) -> Option<::flatbuffers::Vector<'a, bool>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, bool>>>(ListAnswer::VT_DELETED, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ListAnswer<'_> {
@@ -6746,6 +6823,8 @@ impl ::flatbuffers::Verifiable for ListAnswer<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("upto", Self::VT_UPTO, false)?
      .visit_field::<u64>("step", Self::VT_STEP, false)?
      .visit_field::<bool>("voting", Self::VT_VOTING, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("steps", Self::VT_STEPS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, bool>>>("deleted", Self::VT_DELETED, false)?
      .finish();
     Ok(())
   }
@@ -6759,6 +6838,8 @@ pub struct ListAnswerArgs<'a> {
     pub upto: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub step: u64,
     pub voting: bool,
+    pub steps: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub deleted: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, bool>>>,
 }
 impl<'a> Default for ListAnswerArgs<'a> {
   #[inline]
@@ -6772,6 +6853,8 @@ impl<'a> Default for ListAnswerArgs<'a> {
       upto: None,
       step: 0,
       voting: false,
+      steps: None,
+      deleted: None,
     }
   }
 }
@@ -6814,6 +6897,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ListAnswerBuilder<'a, 'b, A> 
     self.fbb_.push_slot::<bool>(ListAnswer::VT_VOTING, voting, false);
   }
   #[inline]
+  pub fn add_steps(&mut self, steps: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ListAnswer::VT_STEPS, steps);
+  }
+  #[inline]
+  pub fn add_deleted(&mut self, deleted: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , bool>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ListAnswer::VT_DELETED, deleted);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ListAnswerBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ListAnswerBuilder {
@@ -6844,6 +6935,567 @@ impl ::core::fmt::Debug for ListAnswer<'_> {
       ds.field("upto", &self.upto());
       ds.field("step", &self.step());
       ds.field("voting", &self.voting());
+      ds.field("steps", &self.steps());
+      ds.field("deleted", &self.deleted());
+      ds.finish()
+  }
+}
+pub enum PositionListOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct PositionList<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for PositionList<'a> {
+  type Inner = PositionList<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> PositionList<'a> {
+  pub const VT_PARTITIONS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_STEPS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_BLOCKS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_FOLDERS: ::flatbuffers::VOffsetT = 10;
+  pub const VT_COMPLETE: ::flatbuffers::VOffsetT = 12;
+  pub const VT_READ: ::flatbuffers::VOffsetT = 14;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    PositionList { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args PositionListArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<PositionList<'bldr>> {
+    let mut builder = PositionListBuilder::new(_fbb);
+    if let Some(x) = args.read { builder.add_read(x); }
+    if let Some(x) = args.complete { builder.add_complete(x); }
+    if let Some(x) = args.folders { builder.add_folders(x); }
+    if let Some(x) = args.blocks { builder.add_blocks(x); }
+    if let Some(x) = args.steps { builder.add_steps(x); }
+    if let Some(x) = args.partitions { builder.add_partitions(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn partitions(&self) -> ::flatbuffers::Vector<'a, u16> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u16>>>(PositionList::VT_PARTITIONS, None).unwrap()}
+  }
+  #[inline]
+  pub fn steps(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(PositionList::VT_STEPS, None).unwrap()}
+  }
+  #[inline]
+  pub fn blocks(&self) -> ::flatbuffers::Vector<'a, u32> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(PositionList::VT_BLOCKS, None).unwrap()}
+  }
+  #[inline]
+  pub fn folders(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(PositionList::VT_FOLDERS, None).unwrap()}
+  }
+  #[inline]
+  pub fn complete(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(PositionList::VT_COMPLETE, None).unwrap()}
+  }
+  #[inline]
+  pub fn read(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(PositionList::VT_READ, None).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for PositionList<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u16>>>("partitions", Self::VT_PARTITIONS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("steps", Self::VT_STEPS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("blocks", Self::VT_BLOCKS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("folders", Self::VT_FOLDERS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("complete", Self::VT_COMPLETE, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("read", Self::VT_READ, true)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct PositionListArgs<'a> {
+    pub partitions: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u16>>>,
+    pub steps: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub blocks: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub folders: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub complete: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub read: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+}
+impl<'a> Default for PositionListArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    PositionListArgs {
+      partitions: None, // required field
+      steps: None, // required field
+      blocks: None, // required field
+      folders: None, // required field
+      complete: None, // required field
+      read: None, // required field
+    }
+  }
+}
+
+pub struct PositionListBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PositionListBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_partitions(&mut self, partitions: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u16>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PositionList::VT_PARTITIONS, partitions);
+  }
+  #[inline]
+  pub fn add_steps(&mut self, steps: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PositionList::VT_STEPS, steps);
+  }
+  #[inline]
+  pub fn add_blocks(&mut self, blocks: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PositionList::VT_BLOCKS, blocks);
+  }
+  #[inline]
+  pub fn add_folders(&mut self, folders: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PositionList::VT_FOLDERS, folders);
+  }
+  #[inline]
+  pub fn add_complete(&mut self, complete: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PositionList::VT_COMPLETE, complete);
+  }
+  #[inline]
+  pub fn add_read(&mut self, read: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PositionList::VT_READ, read);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PositionListBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    PositionListBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<PositionList<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, PositionList::VT_PARTITIONS,"partitions");
+    self.fbb_.required(o, PositionList::VT_STEPS,"steps");
+    self.fbb_.required(o, PositionList::VT_BLOCKS,"blocks");
+    self.fbb_.required(o, PositionList::VT_FOLDERS,"folders");
+    self.fbb_.required(o, PositionList::VT_COMPLETE,"complete");
+    self.fbb_.required(o, PositionList::VT_READ,"read");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for PositionList<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("PositionList");
+      ds.field("partitions", &self.partitions());
+      ds.field("steps", &self.steps());
+      ds.field("blocks", &self.blocks());
+      ds.field("folders", &self.folders());
+      ds.field("complete", &self.complete());
+      ds.field("read", &self.read());
+      ds.finish()
+  }
+}
+pub enum ChangesRequestOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct ChangesRequest<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for ChangesRequest<'a> {
+  type Inner = ChangesRequest<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> ChangesRequest<'a> {
+  pub const VT_POSITIONS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NAME: ::flatbuffers::VOffsetT = 6;
+  pub const VT_LIMIT: ::flatbuffers::VOffsetT = 8;
+  pub const VT_WAIT_MS: ::flatbuffers::VOffsetT = 10;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ChangesRequest { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChangesRequestArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ChangesRequest<'bldr>> {
+    let mut builder = ChangesRequestBuilder::new(_fbb);
+    builder.add_wait_ms(args.wait_ms);
+    builder.add_limit(args.limit);
+    if let Some(x) = args.name { builder.add_name(x); }
+    if let Some(x) = args.positions { builder.add_positions(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn positions(&self) -> PositionList<'a> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<PositionList>>(ChangesRequest::VT_POSITIONS, None).unwrap()}
+  }
+  #[inline]
+  pub fn name(&self) -> ::flatbuffers::Vector<'a, u8> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangesRequest::VT_NAME, None).unwrap()}
+  }
+  #[inline]
+  pub fn limit(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ChangesRequest::VT_LIMIT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn wait_ms(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ChangesRequest::VT_WAIT_MS, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ChangesRequest<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<PositionList>>("positions", Self::VT_POSITIONS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("name", Self::VT_NAME, true)?
+     .visit_field::<u32>("limit", Self::VT_LIMIT, false)?
+     .visit_field::<u32>("wait_ms", Self::VT_WAIT_MS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChangesRequestArgs<'a> {
+    pub positions: Option<::flatbuffers::WIPOffset<PositionList<'a>>>,
+    pub name: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub limit: u32,
+    pub wait_ms: u32,
+}
+impl<'a> Default for ChangesRequestArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChangesRequestArgs {
+      positions: None, // required field
+      name: None, // required field
+      limit: 0,
+      wait_ms: 0,
+    }
+  }
+}
+
+pub struct ChangesRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangesRequestBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_positions(&mut self, positions: ::flatbuffers::WIPOffset<PositionList<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<PositionList>>(ChangesRequest::VT_POSITIONS, positions);
+  }
+  #[inline]
+  pub fn add_name(&mut self, name: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangesRequest::VT_NAME, name);
+  }
+  #[inline]
+  pub fn add_limit(&mut self, limit: u32) {
+    self.fbb_.push_slot::<u32>(ChangesRequest::VT_LIMIT, limit, 0);
+  }
+  #[inline]
+  pub fn add_wait_ms(&mut self, wait_ms: u32) {
+    self.fbb_.push_slot::<u32>(ChangesRequest::VT_WAIT_MS, wait_ms, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangesRequestBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChangesRequestBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangesRequest<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, ChangesRequest::VT_POSITIONS,"positions");
+    self.fbb_.required(o, ChangesRequest::VT_NAME,"name");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for ChangesRequest<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ChangesRequest");
+      ds.field("positions", &self.positions());
+      ds.field("name", &self.name());
+      ds.field("limit", &self.limit());
+      ds.field("wait_ms", &self.wait_ms());
+      ds.finish()
+  }
+}
+pub enum ChangesAnswerOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct ChangesAnswer<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for ChangesAnswer<'a> {
+  type Inner = ChangesAnswer<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> ChangesAnswer<'a> {
+  pub const VT_POSITIONS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_PROGRESS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_KEYS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_MICROS: ::flatbuffers::VOffsetT = 10;
+  pub const VT_ORIGINS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_EXPIRES_AT_MICROS: ::flatbuffers::VOffsetT = 14;
+  pub const VT_VALUE_BYTES: ::flatbuffers::VOffsetT = 16;
+  pub const VT_DELETED: ::flatbuffers::VOffsetT = 18;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ChangesAnswer { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChangesAnswerArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ChangesAnswer<'bldr>> {
+    let mut builder = ChangesAnswerBuilder::new(_fbb);
+    if let Some(x) = args.deleted { builder.add_deleted(x); }
+    if let Some(x) = args.value_bytes { builder.add_value_bytes(x); }
+    if let Some(x) = args.expires_at_micros { builder.add_expires_at_micros(x); }
+    if let Some(x) = args.origins { builder.add_origins(x); }
+    if let Some(x) = args.micros { builder.add_micros(x); }
+    if let Some(x) = args.keys { builder.add_keys(x); }
+    if let Some(x) = args.progress { builder.add_progress(x); }
+    if let Some(x) = args.positions { builder.add_positions(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn positions(&self) -> PositionList<'a> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<PositionList>>(ChangesAnswer::VT_POSITIONS, None).unwrap()}
+  }
+  #[inline]
+  pub fn progress(&self) -> ::flatbuffers::Vector<'a, u8> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangesAnswer::VT_PROGRESS, None).unwrap()}
+  }
+  #[inline]
+  pub fn keys(&self) -> KeyList<'a> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<KeyList>>(ChangesAnswer::VT_KEYS, None).unwrap()}
+  }
+  #[inline]
+  pub fn micros(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(ChangesAnswer::VT_MICROS, None).unwrap()}
+  }
+  #[inline]
+  pub fn origins(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(ChangesAnswer::VT_ORIGINS, None).unwrap()}
+  }
+  #[inline]
+  pub fn expires_at_micros(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(ChangesAnswer::VT_EXPIRES_AT_MICROS, None).unwrap()}
+  }
+  #[inline]
+  pub fn value_bytes(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(ChangesAnswer::VT_VALUE_BYTES, None).unwrap()}
+  }
+  #[inline]
+  pub fn deleted(&self) -> ::flatbuffers::Vector<'a, bool> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, bool>>>(ChangesAnswer::VT_DELETED, None).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ChangesAnswer<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<PositionList>>("positions", Self::VT_POSITIONS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("progress", Self::VT_PROGRESS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<KeyList>>("keys", Self::VT_KEYS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("micros", Self::VT_MICROS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("origins", Self::VT_ORIGINS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("expires_at_micros", Self::VT_EXPIRES_AT_MICROS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("value_bytes", Self::VT_VALUE_BYTES, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, bool>>>("deleted", Self::VT_DELETED, true)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChangesAnswerArgs<'a> {
+    pub positions: Option<::flatbuffers::WIPOffset<PositionList<'a>>>,
+    pub progress: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub keys: Option<::flatbuffers::WIPOffset<KeyList<'a>>>,
+    pub micros: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub origins: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub expires_at_micros: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub value_bytes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub deleted: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, bool>>>,
+}
+impl<'a> Default for ChangesAnswerArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChangesAnswerArgs {
+      positions: None, // required field
+      progress: None, // required field
+      keys: None, // required field
+      micros: None, // required field
+      origins: None, // required field
+      expires_at_micros: None, // required field
+      value_bytes: None, // required field
+      deleted: None, // required field
+    }
+  }
+}
+
+pub struct ChangesAnswerBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangesAnswerBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_positions(&mut self, positions: ::flatbuffers::WIPOffset<PositionList<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<PositionList>>(ChangesAnswer::VT_POSITIONS, positions);
+  }
+  #[inline]
+  pub fn add_progress(&mut self, progress: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangesAnswer::VT_PROGRESS, progress);
+  }
+  #[inline]
+  pub fn add_keys(&mut self, keys: ::flatbuffers::WIPOffset<KeyList<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<KeyList>>(ChangesAnswer::VT_KEYS, keys);
+  }
+  #[inline]
+  pub fn add_micros(&mut self, micros: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangesAnswer::VT_MICROS, micros);
+  }
+  #[inline]
+  pub fn add_origins(&mut self, origins: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangesAnswer::VT_ORIGINS, origins);
+  }
+  #[inline]
+  pub fn add_expires_at_micros(&mut self, expires_at_micros: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangesAnswer::VT_EXPIRES_AT_MICROS, expires_at_micros);
+  }
+  #[inline]
+  pub fn add_value_bytes(&mut self, value_bytes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangesAnswer::VT_VALUE_BYTES, value_bytes);
+  }
+  #[inline]
+  pub fn add_deleted(&mut self, deleted: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , bool>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangesAnswer::VT_DELETED, deleted);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangesAnswerBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChangesAnswerBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangesAnswer<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, ChangesAnswer::VT_POSITIONS,"positions");
+    self.fbb_.required(o, ChangesAnswer::VT_PROGRESS,"progress");
+    self.fbb_.required(o, ChangesAnswer::VT_KEYS,"keys");
+    self.fbb_.required(o, ChangesAnswer::VT_MICROS,"micros");
+    self.fbb_.required(o, ChangesAnswer::VT_ORIGINS,"origins");
+    self.fbb_.required(o, ChangesAnswer::VT_EXPIRES_AT_MICROS,"expires_at_micros");
+    self.fbb_.required(o, ChangesAnswer::VT_VALUE_BYTES,"value_bytes");
+    self.fbb_.required(o, ChangesAnswer::VT_DELETED,"deleted");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for ChangesAnswer<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ChangesAnswer");
+      ds.field("positions", &self.positions());
+      ds.field("progress", &self.progress());
+      ds.field("keys", &self.keys());
+      ds.field("micros", &self.micros());
+      ds.field("origins", &self.origins());
+      ds.field("expires_at_micros", &self.expires_at_micros());
+      ds.field("value_bytes", &self.value_bytes());
+      ds.field("deleted", &self.deleted());
       ds.finish()
   }
 }
@@ -7812,6 +8464,36 @@ impl<'a> Head<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_changes_request(&self) -> Option<ChangesRequest<'a>> {
+    if self.body_type() == Body::ChangesRequest {
+      self.body().map(|t| {
+       // Safety:
+       // Created from a valid Table for this object
+       // Which contains a valid union in this slot
+       unsafe { ChangesRequest::init_from_table(t) }
+     })
+    } else {
+      None
+    }
+  }
+
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_changes_answer(&self) -> Option<ChangesAnswer<'a>> {
+    if self.body_type() == Body::ChangesAnswer {
+      self.body().map(|t| {
+       // Safety:
+       // Created from a valid Table for this object
+       // Which contains a valid union in this slot
+       unsafe { ChangesAnswer::init_from_table(t) }
+     })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Head<'_> {
@@ -7867,6 +8549,8 @@ impl ::flatbuffers::Verifiable for Head<'_> {
           Body::SegmentRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SegmentRequest>>("Body::SegmentRequest", pos),
           Body::SegmentAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SegmentAnswer>>("Body::SegmentAnswer", pos),
           Body::HotKeysAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<HotKeysAnswer>>("Body::HotKeysAnswer", pos),
+          Body::ChangesRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ChangesRequest>>("Body::ChangesRequest", pos),
+          Body::ChangesAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ChangesAnswer>>("Body::ChangesAnswer", pos),
           _ => Ok(()),
         }
      })?
@@ -8231,6 +8915,20 @@ impl ::core::fmt::Debug for Head<'_> {
         },
         Body::HotKeysAnswer => {
           if let Some(x) = self.body_as_hot_keys_answer() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Body::ChangesRequest => {
+          if let Some(x) = self.body_as_changes_request() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Body::ChangesAnswer => {
+          if let Some(x) = self.body_as_changes_answer() {
             ds.field("body", &x)
           } else {
             ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")

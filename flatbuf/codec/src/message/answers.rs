@@ -3,8 +3,8 @@
 use tako_types::ErrorKind;
 
 use super::{
-    AuditAnswer, ChangeOutcome, Listing, PrepareOutcome, PutOutcome, Response, ScrubReport,
-    Standing,
+    AuditAnswer, ChangeOutcome, ChangedKeys, Listing, PrepareOutcome, PutOutcome, Response,
+    ScrubReport, Standing,
 };
 use crate::RpcError;
 
@@ -41,6 +41,7 @@ typed! {
     accept: Accept(PutOutcome), "The answer to `Accept`.";
     change: Change(ChangeOutcome), "The answer to `Change`.";
     list: List(Listing), "The answer to `List`.";
+    changes: Changes(ChangedKeys), "The answer to `Changes`.";
     standing: Standing(Standing), "The answer to `Standing`.";
     scrub: Scrub(ScrubReport), "The answer to `Scrub`.";
     audit: Audit(AuditAnswer), "The answer to `Audit`.";

@@ -10,8 +10,8 @@ use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, VerifierOptions, WIPOffset}
 use tako_types::limits::{FRAME_HEAD_BYTES_MAX, TAIL_ENTRIES_MAX};
 
 use super::{
-    CallHead, ChangeOutcome, PrepareOutcome, Request, Response, conditional, gossip, hello, hot,
-    listing, read, scrub, segment, standing, step, tail, tail::TailFields, write,
+    CallHead, ChangeOutcome, PrepareOutcome, Request, Response, changes, conditional, gossip,
+    hello, hot, listing, read, scrub, segment, standing, step, tail, tail::TailFields, write,
 };
 use crate::{
     Record,
@@ -219,8 +219,13 @@ fn write_request(builder: &mut FlatBufferBuilder<'_>, request: &Request) -> Body
             (Body::AuditRequest, scrub::write_audit_request(builder, *partition, *step, held))
         }
         Request::List { partition, query } => {
-            (Body::ListRequest, listing::write_request(builder, *partition, query))
+            (Body::ListRequest, listing::write_request(builder, *partition, None, query))
         }
+        Request::ListMany { partitions, query } => {
+            let first = partitions.all().next().unwrap_or_default();
+            (Body::ListRequest, listing::write_request(builder, first, Some(partitions), query))
+        }
+        Request::Changes(query) => (Body::ChangesRequest, changes::write_request(builder, query)),
         Request::Segment { partition, call: _, body: _ } => {
             (Body::SegmentRequest, segment::write_request(builder, *partition))
         }
@@ -281,6 +286,8 @@ fn read_request(
         scrub::read_audit_request(table)
     } else if let Some(table) = head.body_as_list_request() {
         listing::read_request(whole, table)
+    } else if let Some(table) = head.body_as_changes_request() {
+        changes::read_request(whole, table)
     } else {
         Err(WireError::Body { found: head.body_type().0 })
     }
@@ -310,7 +317,17 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
         Response::Stat { answers, step, voting } => {
             (Body::StatAnswer, read::write_stat_answer(builder, answers, *step, *voting))
         }
-        Response::Tail { incarnation, upto, step, covered, state, entries, more, promised } => {
+        Response::Tail {
+            incarnation,
+            upto,
+            step,
+            covered,
+            state,
+            entries,
+            more,
+            promised,
+            lost_after,
+        } => {
             let fields = TailFields {
                 incarnation: *incarnation,
                 upto: *upto,
@@ -319,6 +336,7 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
                 state: *state,
                 more: *more,
                 promised: *promised,
+                lost_after: *lost_after,
             };
             (Body::TailAnswer, tail::write_answer(builder, &fields, entries))
         }
@@ -341,6 +359,10 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
         }
         Response::Scrub(report) => (Body::ScrubAnswer, scrub::write_answer(builder, report)),
         Response::List(page) => (Body::ListAnswer, listing::write_answer(builder, page)),
+        Response::ListMany(page) => (Body::ListAnswer, listing::write_merged_answer(builder, page)),
+        Response::Changes(changed) => {
+            (Body::ChangesAnswer, changes::write_answer(builder, changed))
+        }
         Response::Audit(audit) => (Body::AuditAnswer, scrub::write_audit_answer(builder, *audit)),
         Response::Segment { .. } => (Body::SegmentAnswer, segment::write_answer(builder)),
         Response::HotKeys { keys } => {
@@ -406,6 +428,8 @@ fn read_response(
         Ok(scrub::read_audit_answer(table))
     } else if let Some(table) = head.body_as_list_answer() {
         listing::read_answer(whole, table)
+    } else if let Some(table) = head.body_as_changes_answer() {
+        changes::read_answer(whole, table)
     } else if let Some(table) = head.body_as_hot_keys_answer() {
         Ok(Response::HotKeys { keys: hot::read_answer(whole, table)? })
     } else {

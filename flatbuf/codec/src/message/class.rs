@@ -37,7 +37,9 @@ impl Request {
             | Self::Accept { .. }
             | Self::Get { .. }
             | Self::Stat { .. }
-            | Self::List { .. } => RequestClass::Client,
+            | Self::List { .. }
+            | Self::ListMany { .. }
+            | Self::Changes(_) => RequestClass::Client,
             Self::Change { .. } | Self::Segment { .. } => RequestClass::Forwarded,
             Self::Hello { .. }
             | Self::Gossip(_)
@@ -54,6 +56,12 @@ impl Request {
         }
     }
 
+    /// True if a client waits for the answer, and the replica gives it as soon as it can.
+    #[must_use]
+    pub fn is_timed(&self) -> bool {
+        self.class().has_client() && !matches!(self, Self::Changes(query) if !query.wait.is_zero())
+    }
+
     /// The request's name in traces, as `service/method`. Requests without a client share one name.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -64,7 +72,8 @@ impl Request {
             Self::Change { .. } => "Replica/Change",
             Self::Get { .. } => "Replica/Get",
             Self::Stat { .. } => "Replica/Stat",
-            Self::List { .. } => "Replica/List",
+            Self::List { .. } | Self::ListMany { .. } => "Replica/List",
+            Self::Changes(_) => "Replica/Changes",
             Self::Segment { .. } => "Replica/Segment",
             Self::Configuration { .. } => "Replica/Configuration",
             _ => "Replica/Other",

@@ -5,7 +5,9 @@
 
 use bytes::Bytes;
 use flatbuffers::{FlatBufferBuilder, Vector, WIPOffset};
-use tako_types::{Incarnation, Lsn, NodeId, StoredKey, Version};
+use tako_types::{
+    Incarnation, Lsn, NodeId, PartitionId, RecordStat, StoredKey, Version, limits::PARTITIONS_MAX,
+};
 
 use crate::{
     error::WireError,
@@ -98,6 +100,49 @@ pub(super) fn read_names<T>(
 
 pub(super) fn read_key(bytes: Bytes) -> Result<StoredKey, WireError> {
     StoredKey::from_bytes(bytes).ok_or(WireError::Field { field: "key" })
+}
+
+/// Writes the columns of versions' times, their origins, expiries and lengths.
+pub(super) fn write_stats<'a, 's>(
+    builder: &mut Builder<'a>,
+    stats: impl Iterator<Item = &'s RecordStat> + Clone,
+) -> [WIPOffset<Vector<'a, u64>>; 4] {
+    [
+        write_numbers(builder, stats.clone().map(|stat| stat.version.micros)),
+        write_numbers(builder, stats.clone().map(|stat| stat.version.origin)),
+        write_numbers(builder, stats.clone().map(|stat| stat.expires_at_micros)),
+        write_numbers(builder, stats.map(|stat| stat.value_bytes)),
+    ]
+}
+
+/// Pairs keys with the columns of [`write_stats`], and with their marks of tombstones.
+pub(super) fn with_stats<K>(
+    keys: Vec<K>,
+    columns: [Vector<'_, u64>; 4],
+    deleted: Option<Vector<'_, bool>>,
+) -> Result<Vec<(K, RecordStat)>, WireError> {
+    check_columns(keys.len(), &columns.map(|column| column.len()))?;
+    check_columns(keys.len(), deleted.map(|marks| marks.len()).as_slice())?;
+    let stat = |at: usize| {
+        let [micros, origin, expires_at_micros, value_bytes] = columns.map(|column| column.get(at));
+        // Read as bytes, because the verifier lets any byte pass for a bool.
+        let is_tombstone = deleted.is_some_and(|marks| marks.bytes()[at] != 0);
+        RecordStat {
+            version: Version { micros, origin },
+            is_tombstone,
+            expires_at_micros,
+            value_bytes,
+        }
+    };
+    Ok(keys.into_iter().enumerate().map(|(at, key)| (key, stat(at))).collect())
+}
+
+pub(super) fn read_partitions(list: Vector<'_, u16>) -> Result<Vec<PartitionId>, WireError> {
+    let (found, limit) = (list.len(), PARTITIONS_MAX as usize);
+    if limit < found {
+        return Err(WireError::TooLong { what: "a list of partitions", found, limit });
+    }
+    Ok(list.iter().map(PartitionId).collect())
 }
 
 pub(super) fn write_nodes<'a>(

@@ -8,6 +8,7 @@
 
 mod answers;
 mod call;
+mod changes;
 mod class;
 mod conditional;
 mod gossip;
@@ -27,8 +28,10 @@ mod types;
 mod write;
 
 pub use call::{Answer, decode_request, decode_response, encode_request, encode_response};
+pub use changes::{ChangedKeys, ChangesQuery, FeedPosition, FeedProgress};
 pub use class::RequestClass;
 pub use hot::{decode_hot_keys, encode_hot_keys};
+pub use listing::{ListedPartitions, MergedListing};
 pub use scrub::TEXT_BYTES_MAX as SCRUB_TEXT_BYTES_MAX;
 pub use types::{
     AuditAnswer, Brief, CallHead, ChangeOutcome, Condition, Edit, GossipState, JournalScrub,

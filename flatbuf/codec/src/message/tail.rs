@@ -58,6 +58,7 @@ pub(super) struct TailFields {
     pub(super) state: NodeState,
     pub(super) more: bool,
     pub(super) promised: Version,
+    pub(super) lost_after: Option<StepNumber>,
 }
 
 pub(super) fn write_answer(
@@ -84,6 +85,7 @@ pub(super) fn write_answer(
         origins,
         crcs,
         promised: (fields.promised != Version::ZERO).then_some(&promised),
+        lost_in: fields.lost_after.map_or(0, |step| step.0 + 1),
     };
     TailAnswer::create(builder, &args).as_union_value()
 }
@@ -106,6 +108,7 @@ pub(super) fn read_answer(whole: &Bytes, table: TailAnswer<'_>) -> Result<Respon
             .collect(),
         more: table.more(),
         promised: read_version(table.promised()),
+        lost_after: table.lost_in().checked_sub(1).map(StepNumber),
     })
 }
 

@@ -237,7 +237,41 @@ fn requests() -> Vec<(&'static str, Request)> {
             },
         ),
         ("list-all", Request::List { partition, query: listed(b"", None) }),
+        (
+            "list-many",
+            Request::ListMany {
+                partitions: Box::new(crate::ListedPartitions {
+                    whole: vec![],
+                    tails: vec![partition],
+                }),
+                query: listed(b"a/", None),
+            },
+        ),
+        (
+            "changes",
+            Request::Changes(crate::ChangesQuery {
+                positions: vec![(partition, position())],
+                name: Bytes::from_static(b"\0a/"),
+                limit: 7,
+                wait: std::time::Duration::from_secs(1),
+            }),
+        ),
     ]
+}
+
+fn position() -> crate::FeedPosition {
+    crate::FeedPosition {
+        step: StepNumber(1),
+        blocks: 2,
+        folder: 3,
+        complete: Lsn(4),
+        read: Lsn(5),
+    }
+}
+
+fn deleted() -> tako_types::RecordStat {
+    let version = Version { micros: 1, origin: 2 };
+    tako_types::RecordStat { version, is_tombstone: true, expires_at_micros: 3, value_bytes: 4 }
 }
 
 fn listed(prefix: &'static [u8], after: Option<&'static [u8]>) -> ListingQuery {
@@ -344,6 +378,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
         voting: true,
     };
     let tail = |promised| Response::Tail {
+        lost_after: None,
         incarnation: Incarnation(1),
         upto: Lsn(9),
         step,
@@ -444,6 +479,21 @@ fn answers() -> Vec<(&'static str, Answer)> {
             Ok(Response::Segment { answer: Bytes::from_static(b"{}"), body: Bytes::new() }),
         ),
         ("list-end", Ok(Response::List(Listing { entries: Vec::new(), ..listing(None) }))),
+        (
+            "list-many",
+            Ok(Response::ListMany(crate::MergedListing {
+                entries: vec![(Bytes::from_static(b"a/b"), deleted())],
+                upto: Some(Bytes::from_static(b"a/c")),
+                steps: vec![Some(StepNumber(0)), None],
+            })),
+        ),
+        (
+            "changes",
+            Ok(Response::Changes(crate::ChangedKeys {
+                positions: vec![(PartitionId(3), position(), crate::FeedProgress::More)],
+                keys: vec![(StoredKey::new(0, b"a/b").expect("short"), deleted())],
+            })),
+        ),
         ("error-epoch", Err(RpcError::stale_epoch(17))),
         ("error-nothing-done", Err(RpcError::nothing_done("it is leaving"))),
         ("error-busy", Err(RpcError::busy("too much", 20))),
@@ -484,15 +534,19 @@ fn every_request_reads_back_and_its_bytes_are_fixed() {
     }
 }
 
-/// The first release closes a connection at an unknown request, and with it the calls of clients. SQL is used only
-/// after an upgrade; nodes send all other requests by themselves.
+/// The first release closes a connection at an unknown request, and with it the calls of clients. SQL and the feed are
+/// used only after an upgrade; nodes send all other requests by themselves.
 #[test]
 fn the_first_release_knows_every_request_except_those_on_segments() {
     use crate::generated::rpc::{Body, root_as_head};
     for (name, request) in requests() {
         let frame = encode_request(&CallHead::default(), &request).expect("a small request");
         let body = root_as_head(&frame.head).expect("a head").body_type();
-        assert!(body <= Body::ListAnswer || body == Body::SegmentRequest, "{name}: {body:?}");
+        assert!(
+            body <= Body::ListAnswer
+                || [Body::SegmentRequest, Body::ChangesRequest].contains(&body),
+            "{name}: {body:?}"
+        );
     }
 }
 

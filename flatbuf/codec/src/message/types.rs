@@ -6,6 +6,7 @@ use tako_types::{
     Version,
 };
 
+use super::{ChangedKeys, ChangesQuery, ListedPartitions, MergedListing};
 use crate::Record;
 
 /// The fields that every request carries in addition to its body.
@@ -163,6 +164,15 @@ pub enum Request {
         /// Selects the keys.
         query: ListingQuery,
     },
+    /// Lists keys of several partitions in one page. A node of the releases 0.1.0 answers with [`Response::List`].
+    ListMany {
+        /// The partitions, at least one.
+        partitions: Box<ListedPartitions>,
+        /// Selects the keys.
+        query: ListingQuery,
+    },
+    /// Asks for the keys that changed.
+    Changes(ChangesQuery),
     /// Runs a request on a segment, a small SQLite database, at the replica that writes it.
     Segment {
         /// Partition of the segment.
@@ -244,6 +254,8 @@ pub enum Response {
         /// Highest ballot that the replica promised in the partition, including forgotten promises.
         /// [`Version::ZERO`] if no promise matters any more.
         promised: Version,
+        /// The step after which acknowledged writes may have been lost, before the replica voted again.
+        lost_after: Option<StepNumber>,
     },
     /// Answers [`Request::Fetch`]. Keys without an uncovered record are left out.
     Fetch {
@@ -282,6 +294,10 @@ pub enum Response {
     Scrub(ScrubReport),
     /// Answers [`Request::List`].
     List(Listing),
+    /// Answers [`Request::ListMany`].
+    ListMany(MergedListing),
+    /// Answers [`Request::Changes`].
+    Changes(ChangedKeys),
     /// Answers [`Request::Audit`].
     Audit(AuditAnswer),
     /// Answers [`Request::Segment`].

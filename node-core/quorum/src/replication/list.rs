@@ -1,41 +1,43 @@
 //! A listing over all partitions, in the order of clients' keys.
 //!
 //! ```text
-//! each partition: pages of its best replica ─► the smallest key of all partitions ─► client
+//! each partition: snapshot and tail of one replica, tails of R−1 others ─► one page of each node
+//!   ─► the newest record of each key, up to the end of the shortest page ─► client
 //! ```
 //! Invariants:
-//! - keys come in ascending order, each once;
-//! - a key is returned only after every partition has shown that it has no smaller one left;
-//! - at most one page of each partition is held.
+//! - Keys come in ascending order, each once.
+//! - Like a read, a listing has every write and deletion that W replicas held when it began (`votes.rs`).
+//! - At most one page of each node is held.
 //!
-//! Eventually consistent: only one replica is asked, and it may lack a write that it missed until the next
-//! step. A key that is written during the listing may be in it or not. The cursor is the last key that was
-//! returned. It means the same under any configuration, and no server keeps state for it.
+//! A key that is written during the listing may be in it or not. The cursor is the last key that was returned. It means
+//! the same under any configuration, and no server keeps state for it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    time::Duration,
-};
+mod partition;
+mod votes;
+
+use std::{collections::VecDeque, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use futures::{StreamExt, TryStreamExt, stream};
-use tako_flatbuf::{Listing as Page, ListingQuery, Request, Response};
+use futures::{
+    StreamExt, TryStreamExt,
+    future::BoxFuture,
+    stream::{self, FuturesUnordered},
+};
+pub use partition::MajorityListing;
+use tako_flatbuf::{ListingQuery, MergedListing, Request, Response, RpcError};
 use tako_types::{
-    DELETED_SEGMENT_EXPIRY, NAMESPACE_SEGMENTS, PartitionId, RecordStat, Version,
-    limits::LIST_ENTRIES_MAX,
+    DELETED_SEGMENT_EXPIRY, ErrorKind, NAMESPACE_SEGMENTS, NodeId, PartitionId, RecordStat,
+    config::Published, limits::LIST_ENTRIES_MAX,
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
+use votes::Votes;
 
-use super::{
-    QuorumClient, RequestError, reason,
-    request_context::{Halt, RequestContext},
-};
+use super::{QuorumClient, RequestError, check_levels, reason};
 
-/// Partitions asked at one time.
+/// Partitions of an earlier release that are asked at one time.
 const AT_ONCE: usize = 32;
-/// Smallest page for listings that have returned many keys, because each page costs a call of its own.
-const PAGE_LATER: usize = 32;
+/// After this time without any answer, other replicas are asked too.
+const HEDGE_AFTER: Duration = Duration::from_millis(200);
 
 /// The keys that a client wants listed.
 #[derive(Debug, Clone)]
@@ -48,151 +50,59 @@ pub struct List {
     pub after: Option<Bytes>,
 }
 
-/// A page of a partition's keys, as a majority of its replicas lists them.
-#[derive(Debug, PartialEq, Eq)]
-pub struct MajorityListing {
-    /// Keys in order. A version is the one that [`QuorumClient::get_of_majority`] would have returned. Without
-    /// one, the replicas differ or the segment is deleted, and only that call can tell if the key has a value.
-    pub keys: Vec<(Bytes, Option<Version>)>,
-    /// The next page begins after this key; `None` at the end.
-    pub upto: Option<Bytes>,
-}
-
-impl MajorityListing {
-    /// Merges pages. While the partition moves, a read may have to write to the other set, so no version is sure.
-    fn of(pages: Vec<Page>, is_moving: bool) -> Self {
-        let (count, upto) = (pages.len(), pages.iter().filter_map(|page| page.upto.clone()).min());
-        let mut all: Vec<_> = pages.into_iter().flat_map(|page| page.entries).collect();
-        all.retain(|(key, _)| upto.as_ref().is_none_or(|upto| key <= upto));
-        all.sort_by(|one, other| one.0.cmp(&other.0));
-        let keys = all.chunk_by(|one, other| one.0 == other.0).map(|copies| {
-            let (key, first) = &copies[0];
-            let agree = copies.len() == count && copies.iter().all(|(_, stat)| stat == first);
-            let is_sure = agree && !is_moving && first.expires_at_micros != DELETED_SEGMENT_EXPIRY;
-            (key.clone(), is_sure.then_some(first.version))
-        });
-        Self { keys: keys.collect(), upto }
-    }
+/// The number of keys to ask of `some` of `all` partitions, for a page of `wanted` keys.
+///
+/// It has a margin, because shares differ. A page that ends too early makes the listing wait for another one.
+#[must_use]
+pub fn share_of_page(wanted: usize, some: usize, all: usize) -> usize {
+    let share = (wanted * some).div_ceil(all.max(1));
+    (share + 4 * share.isqrt() + 4).min(wanted)
 }
 
 /// A listing in progress; see the module.
 pub struct Lister {
-    namespace: u8,
-    prefix: Bytes,
-    after: Option<Bytes>,
-    parts: BTreeMap<PartitionId, Part>,
-    /// The first key of each partition that holds one.
-    first: BTreeSet<(Bytes, PartitionId)>,
-    /// Partitions that hold no key now, but have more to come.
-    empty: BTreeSet<PartitionId>,
-    /// Number of keys returned so far.
-    given: usize,
+    /// `after` is the end of the last page that was fetched.
+    list: List,
+    r: Option<usize>,
+    /// The fetched keys that were not returned yet.
+    held: VecDeque<(Bytes, RecordStat)>,
+    ended: bool,
+    /// Number of keys fetched so far.
+    fetched: usize,
+    /// Decides which of equal nodes are asked.
+    turn: usize,
     /// True if it lists the deleted segments that have a history, and no others.
     wants_deleted: bool,
 }
 
-#[derive(Default)]
-struct Part {
-    held: VecDeque<(Bytes, RecordStat)>,
-    /// The partition was read up to this key.
-    upto: Option<Bytes>,
-    ended: bool,
+/// The end of an attempt to fetch a page.
+enum Fetched {
+    Pages(Vec<MergedListing>),
+    /// A newer configuration is in force here now.
+    Stale,
+    /// A node lists only single partitions.
+    EarlierRelease,
 }
 
 impl QuorumClient {
     /// Begins a listing; sends nothing yet.
     #[must_use]
     pub fn list(&self, list: List) -> Lister {
-        self.metrics.listings.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let partitions: Vec<_> = self.replica_client.config.current().partitions().collect();
-        Lister {
-            namespace: list.namespace,
-            prefix: list.prefix,
-            after: list.after,
-            empty: partitions.iter().copied().collect(),
-            parts: partitions.into_iter().map(|p| (p, Part::default())).collect(),
-            first: BTreeSet::new(),
-            given: 0,
-            wants_deleted: false,
-        }
+        let turn = self.metrics.listings.fetch_add(1, Ordering::Relaxed) as usize;
+        let (r, held) = (None, VecDeque::new());
+        Lister { list, r, held, ended: false, fetched: 0, turn, wants_deleted: false }
     }
 
-    /// Lists keys of one partition at a majority of its replicas. So no key is missing that a majority held
-    /// before the call.
-    ///
-    /// # Errors
-    /// [`RequestError`]: too few replicas answer.
-    pub async fn list_at_majority(
-        &self,
-        p: PartitionId,
-        query: &ListingQuery,
-        deadline: Duration,
-    ) -> Result<MajorityListing, RequestError> {
-        let until = Instant::now() + deadline;
-        let mut context =
-            RequestContext::of_partition(&self.replica_client, p, self.clock.now_micros(), until);
-        let request = Request::List { partition: p, query: query.clone() };
-        'attempts: loop {
-            let (now, time) = (context.clone(), Self::read_deadline(until, true));
-            let mut answers = stream::FuturesUnordered::new();
-            for node in now.readers() {
-                answers.push(now.call(&self.replica_client, node, time, &request));
-            }
-            let (mut pages, need) = (Vec::new(), now.majority_of_readers());
-            let mut failed = "the others are recovering".to_owned();
-            while pages.len() < need {
-                match answers.next().await {
-                    Some(Ok(Response::List(page))) if page.voting && now.barrier() <= page.step => {
-                        pages.push(page)
-                    }
-                    Some(Ok(_)) => {}
-                    Some(Err(Halt::LayoutChanged)) => {
-                        context = context.begin_again(&self.replica_client)?;
-                        continue 'attempts;
-                    }
-                    Some(Err(Halt::Failed(error))) => failed = reason(&error),
-                    None => {
-                        return Err(RequestError::TooFewVotes {
-                            got: pages.len(),
-                            need,
-                            reason: failed,
-                        });
-                    }
-                }
-            }
-            return Ok(MajorityListing::of(pages, now.placement().also_write.is_some()));
-        }
-    }
-
-    /// Fetches a page of one partition from the first of its replicas that votes.
-    async fn list_partition(
-        &self,
-        p: PartitionId,
-        query: &ListingQuery,
-        until: Instant,
-    ) -> Result<Page, RequestError> {
-        let mut context =
-            RequestContext::of_partition(&self.replica_client, p, self.clock.now_micros(), until);
-        'attempts: loop {
-            let mut failed = "the others are recovering".to_owned();
-            // Each partition begins with another replica, which spreads the load.
-            for node in self.best_first(p, p.0.into(), context.readers()) {
-                let request = Request::List { partition: p, query: query.clone() };
-                let time = Self::read_deadline(until, true);
-                match context.call(&self.replica_client, &node, time, &request).await {
-                    Ok(Response::List(page)) if page.voting && context.barrier() <= page.step => {
-                        return Ok(page);
-                    }
-                    Ok(_) => {}
-                    Err(Halt::LayoutChanged) => {
-                        context = context.begin_again(&self.replica_client)?;
-                        continue 'attempts;
-                    }
-                    Err(Halt::Failed(error)) => failed = reason(&error),
-                }
-            }
-            return Err(RequestError::TooFewVotes { got: 0, need: 1, reason: failed });
-        }
+    /// The nodes, best first: this one, then live ones. All partitions follow this order, so few nodes are asked.
+    fn listing_order<'a>(&self, document: &'a Published, turn: usize) -> Vec<&'a NodeId> {
+        let mut nodes: Vec<_> = document.nodes().map(|node| &node.id).collect();
+        let first = turn % nodes.len().max(1);
+        nodes.rotate_left(first);
+        nodes.sort_by_cached_key(|node| match self.replica_client.is_local(node) {
+            true => 0,
+            false => 1 + self.replica_client.membership.read_rank(node),
+        });
+        nodes
     }
 }
 
@@ -203,11 +113,17 @@ impl Lister {
         Self { wants_deleted: true, ..self }
     }
 
+    /// Asks this many replicas of each partition, instead of R.
+    #[must_use]
+    pub fn with_r(self, r: Option<usize>) -> Self {
+        Self { r, ..self }
+    }
+
     /// Returns the next keys that have a value now, at most `limit`; fewer only at the end.
     ///
     /// # Errors
-    /// [`RequestError`]: no replica of some partition answers. Later calls do not repeat the keys
-    /// that were returned before.
+    /// [`RequestError`]: too few replicas of some partition answer. A later call goes on after the keys that were
+    /// returned before.
     pub fn next<'a>(
         &'a mut self,
         serving: &'a QuorumClient,
@@ -216,115 +132,139 @@ impl Lister {
     ) -> BoxFuture<'a, Result<Vec<(Bytes, RecordStat)>, RequestError>> {
         Box::pin(async move {
             let until = Instant::now() + deadline;
-            let filling = self.fill(serving, limit, until);
-            timeout_at(until, filling).await.unwrap_or(Err(RequestError::Deadline(deadline)))
+            while self.held.len() < limit && !self.ended {
+                // Pages grow with the listing, because many of their keys may be deleted.
+                let wanted = (limit - self.held.len()).max(self.fetched).min(LIST_ENTRIES_MAX);
+                let pages = timeout_at(until, self.fetch(serving, wanted, until)).await;
+                let pages = pages.unwrap_or(Err(RequestError::Deadline(deadline)))?;
+                self.take(pages, serving.clock.now_micros());
+            }
+            Ok(self.held.drain(..limit.min(self.held.len())).collect())
         })
     }
 
-    async fn fill(
-        &mut self,
-        serving: &QuorumClient,
-        limit: usize,
-        until: Instant,
-    ) -> Result<Vec<(Bytes, RecordStat)>, RequestError> {
-        let mut given = Vec::new();
-        while given.len() < limit {
-            if !self.empty.is_empty() {
-                self.fetch(serving, limit - given.len(), until).await?;
-                continue;
-            }
-            let Some((key, p)) = self.first.pop_first() else { break };
-            let Some(part) = self.parts.get_mut(&p) else { continue };
-            let Some((_, stat)) = part.held.pop_front() else { continue };
-            match part.held.front() {
-                Some((next, _)) => drop(self.first.insert((next.clone(), p))),
-                None if !part.ended => drop(self.empty.insert(p)),
-                None => {}
-            }
-            self.after = Some(key.clone());
-            let is_deleted = self.namespace == NAMESPACE_SEGMENTS
-                && stat.expires_at_micros == DELETED_SEGMENT_EXPIRY;
-            if stat.is_live_at(serving.clock.now_micros()) && is_deleted == self.wants_deleted {
-                given.push((key, stat));
-                self.given += 1;
-            }
-        }
-        Ok(given)
+    /// Holds the keys whose newest record is a value, as far as all pages reach.
+    fn take(&mut self, pages: Vec<MergedListing>, now_micros: u64) {
+        let upto = pages.iter().filter_map(|page| page.upto.clone()).min();
+        let mut all: Vec<_> = pages.into_iter().flat_map(|page| page.entries).collect();
+        all.retain(|(key, _)| upto.as_ref().is_none_or(|upto| key <= upto));
+        all.sort_by(|one, other| one.0.cmp(&other.0).then_with(|| other.1.cmp(&one.1)));
+        all.dedup_by(|older, newest| older.0 == newest.0);
+        self.fetched += all.len();
+        let is_segment = self.list.namespace == NAMESPACE_SEGMENTS;
+        all.retain(|(_, stat)| {
+            let is_deleted = is_segment && stat.expires_at_micros == DELETED_SEGMENT_EXPIRY;
+            stat.is_live_at(now_micros) && is_deleted == self.wants_deleted
+        });
+        self.held.extend(all);
+        (self.ended, self.list.after) = (upto.is_none(), upto);
     }
 
-    /// Fetches a page of each partition that holds no key.
+    fn query(&self, limit: usize) -> ListingQuery {
+        let List { namespace, prefix, after } = self.list.clone();
+        ListingQuery { namespace, prefix, after, limit: limit as u32 }
+    }
+
+    /// Fetches pages that together have about `wanted` keys.
     async fn fetch(
-        &mut self,
+        &self,
         serving: &QuorumClient,
         wanted: usize,
         until: Instant,
-    ) -> Result<(), RequestError> {
-        let parts = self.parts.len().max(1);
-        let share = wanted.div_ceil(parts).max(PAGE_LATER.min(self.given / parts));
-        // Add a margin, because shares differ. A page that ends too early makes the listing wait
-        // for another one.
-        let limit = (share + 4 * share.isqrt() + 4).min(LIST_ENTRIES_MAX);
-        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        let queries: Vec<_> = self
-            .empty
-            .iter()
-            .map(|p| {
-                let upto = self.parts.get(p).and_then(|part| part.upto.clone());
-                let (namespace, prefix) = (self.namespace, self.prefix.clone());
-                (*p, ListingQuery { namespace, prefix, after: upto.max(self.after.clone()), limit })
-            })
-            .collect();
-        let pages = stream::iter(queries)
-            .map(|(p, query)| async move {
-                serving.list_partition(p, &query, until).await.map(|page| (p, page))
-            })
-            .buffer_unordered(AT_ONCE);
-        let pages: Vec<(PartitionId, Page)> = pages.try_collect().await?;
-        for (p, page) in pages {
-            let Some(part) = self.parts.get_mut(&p) else { continue };
-            part.held = page.entries.into();
-            part.ended = page.upto.is_none();
-            part.upto = page.upto;
-            match part.held.front() {
-                Some((key, _)) => {
-                    self.first.insert((key.clone(), p));
-                    self.empty.remove(&p);
+    ) -> Result<Vec<MergedListing>, RequestError> {
+        loop {
+            let document = serving.replica_client.config.current();
+            check_levels(document.placement(PartitionId(0)).read.quorum, self.r, None)?;
+            match self.fetch_under(serving, &document, wanted, until).await? {
+                Fetched::Pages(pages) => return Ok(pages),
+                Fetched::Stale => {}
+                Fetched::EarlierRelease => {
+                    return Box::pin(self.fetch_singly(serving, &document, wanted, until)).await;
                 }
-                None if part.ended => drop(self.empty.remove(&p)),
-                None => {}
             }
         }
-        Ok(())
+    }
+
+    async fn fetch_under(
+        &self,
+        serving: &QuorumClient,
+        document: &Published,
+        wanted: usize,
+        until: Instant,
+    ) -> Result<Fetched, RequestError> {
+        let (client, nodes) = (&serving.replica_client, serving.listing_order(document, self.turn));
+        let mut votes = Votes::new(document, &nodes, self.r);
+        let (mut calls, mut pages) = (FuturesUnordered::new(), Vec::new());
+        let mut failed = "the others are recovering".to_owned();
+        while let Err((got, need)) = votes.suffice(false) {
+            for (at, partitions) in votes.next_calls() {
+                let (node, is_whole) = (nodes[at], !partitions.whole.is_empty());
+                let limit = share_of_page(wanted, partitions.all().count(), votes.partitions());
+                let (query, asked) = (self.query(limit), partitions.clone());
+                let request = Request::ListMany { partitions: Box::new(partitions), query };
+                calls.push(async move {
+                    let time = QuorumClient::read_deadline(until, is_whole);
+                    (at, asked, client.call_under(document, node, time, &request).await)
+                });
+            }
+            let (at, asked, answer) = match timeout(HEDGE_AFTER, calls.next()).await {
+                Ok(Some(answered)) => answered,
+                Ok(None) if votes.suffice(true).is_ok() => break,
+                Ok(None) => return Err(RequestError::TooFewVotes { got, need, reason: failed }),
+                Err(_) => {
+                    votes.give_up_waiting();
+                    continue;
+                }
+            };
+            match answer {
+                Ok(Response::ListMany(page)) => {
+                    votes.add(at, &asked, &page.steps);
+                    pages.push(page);
+                }
+                Ok(Response::List(_)) => return Ok(Fetched::EarlierRelease),
+                other => {
+                    let error = other.err().unwrap_or_else(RpcError::unexpected_response);
+                    if serving.has_newer(document, nodes[at], &error).await {
+                        return Ok(Fetched::Stale);
+                    }
+                    votes.add(at, &asked, &[]);
+                    failed = reason(&error);
+                }
+            }
+        }
+        Ok(Fetched::Pages(pages))
+    }
+
+    /// Fetches a page of each partition from one replica, which may lack the writes since the last step.
+    async fn fetch_singly(
+        &self,
+        serving: &QuorumClient,
+        document: &Published,
+        wanted: usize,
+        until: Instant,
+    ) -> Result<Vec<MergedListing>, RequestError> {
+        let partitions: Vec<_> = document.partitions().collect();
+        let query = &self.query(share_of_page(wanted, 1, partitions.len()));
+        let pages = stream::iter(partitions).map(|p| async move {
+            let page = serving.list_partition(p, query, until).await?;
+            Ok(MergedListing { entries: page.entries, upto: page.upto, steps: Vec::new() })
+        });
+        pages.buffer_unordered(AT_ONCE).try_collect().await
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use tako_types::StepNumber;
-
-    use super::*;
-
-    #[test]
-    fn a_majority_lists_every_key_and_only_versions_on_which_it_agrees() {
-        let version = |micros| Version { micros, origin: 1 };
-        let page = |keys: &[(&'static str, u64)], upto: Option<&'static str>| Page {
-            entries: keys
-                .iter()
-                .map(|it| (it.0.into(), RecordStat::value(version(it.1), 1)))
-                .collect(),
-            upto: upto.map(Into::into),
-            step: StepNumber(1),
-            voting: true,
-        };
-        let pages = vec![
-            page(&[("a", 1), ("b", 1), ("c", 1)], Some("c")),
-            page(&[("a", 1), ("c", 2), ("d", 1)], None),
-        ];
-        let keys = vec![("a".into(), Some(version(1))), ("b".into(), None), ("c".into(), None)];
-        assert_eq!(
-            MajorityListing::of(pages.clone(), false),
-            MajorityListing { keys, upto: Some("c".into()) }
-        );
-        assert_eq!(MajorityListing::of(pages, true).keys[0].1, None);
+impl QuorumClient {
+    /// True if a node refused a call under `document` as outdated, and a newer configuration is in force here now.
+    pub(super) async fn has_newer(
+        &self,
+        document: &Published,
+        node: &NodeId,
+        error: &RpcError,
+    ) -> bool {
+        let epoch = || self.replica_client.config.epoch().number;
+        if error.kind == ErrorKind::StaleEpoch && epoch() < error.detail {
+            self.replica_client.fetch_configuration(node).await;
+        }
+        error.kind == ErrorKind::StaleEpoch && document.epoch.number < epoch()
     }
 }

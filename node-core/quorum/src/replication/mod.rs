@@ -7,7 +7,8 @@
 //!      to W of each set before the answer
 //! conditional write: run by one replica of the key: a majority promises and shows its records
 //!      ─► does the condition hold? ─► a majority takes the record
-//! list: pages from one replica of each partition ─► merged in the order of keys
+//! list: one page of each of a few nodes, with R replicas of each partition ─► merged in the order of keys
+//! feed: changed keys of one replica of each partition ─► confirmed by a quorum
 //! ```
 //! Any node and any proxy serves any key. Calls: request_context (one attempt under one
 //! configuration), replica_client (the replicas), quorum (pure counting). Called by: the gateways.
@@ -29,6 +30,7 @@
 mod available;
 mod change;
 mod completed;
+mod feed;
 mod health;
 mod list;
 mod old_names;
@@ -49,9 +51,10 @@ use std::{
 pub use change::{Change, FirstRound, Rounds};
 use change::{key_locks::KeyLocks, queue::Queues};
 use completed::Completed;
+pub use feed::{FeedError, Watcher};
 pub use health::Health;
 use health::{Needs, spare_of};
-pub use list::{List, Lister, MajorityListing};
+pub use list::{List, Lister, MajorityListing, share_of_page};
 use read::AskedForSteps;
 pub use read::Read;
 use tako_flatbuf::{NodeState, RpcError};
@@ -159,6 +162,8 @@ pub struct ServingMetrics {
     pub writes: AtomicU64,
     /// Listings begun.
     pub listings: AtomicU64,
+    /// Waits for changes begun.
+    pub polls: AtomicU64,
     /// Requests that the gateway held because the cluster slept.
     pub held: AtomicU64,
     /// Conditional writes that this process ran.
@@ -202,6 +207,7 @@ pub struct QuorumClient {
     completed: Completed,
     key_locks: KeyLocks,
     queues: Queues,
+    feed: feed::Feed,
     /// For tasks that outlive a request.
     me: Weak<Self>,
     stopped: AtomicBool,
@@ -224,6 +230,7 @@ impl QuorumClient {
             completed: Completed::default(),
             key_locks: KeyLocks::default(),
             queues: Queues::default(),
+            feed: feed::Feed::default(),
             me: me.clone(),
             stopped: AtomicBool::new(false),
             ceiling: OnceLock::new(),

@@ -60,13 +60,15 @@ pub struct Read {
 
 /// Settings of a read.
 #[derive(Debug, Clone, Copy)]
-struct How {
+struct How<'a> {
     /// R that the client asked for.
     r: Option<usize>,
     /// Level of its write-backs. With [`Level::Majority`] the read needs the votes of a majority too.
     level: Level,
     /// True if it asks all replicas, and not only as many as it needs.
     asks_all: bool,
+    /// A replica whose vote must be among the others.
+    including: Option<&'a NodeId>,
 }
 
 impl QuorumClient {
@@ -133,7 +135,7 @@ impl QuorumClient {
         if read.r.is_none() && context.may_lower() {
             return Box::pin(self.get_available(context, &read.key)).await;
         }
-        let how = How { r: read.r, level: Level::Usual, asks_all: false };
+        let how = How { r: read.r, level: Level::Usual, asks_all: false, including: None };
         self.get_from(context, &read.key, how).await
     }
 
@@ -145,7 +147,7 @@ impl QuorumClient {
     ) -> Result<Option<Record>, RequestError> {
         let mut r = self.lowered(&context);
         loop {
-            let how = How { r, level: r.into(), asks_all: false };
+            let how = How { r, level: r.into(), asks_all: false, including: None };
             match self.get_from(context.clone(), key, how).await {
                 Err(RequestError::TooFewVotes { .. }) if r != Some(1) => r = Some(1),
                 got => {
@@ -172,10 +174,24 @@ impl QuorumClient {
             self.metrics.reads.fetch_add(1, Ordering::Relaxed);
             let context =
                 RequestContext::begin(&self.replica_client, key, self.clock.now_micros(), until);
-            let how = How { r: None, level: Level::Majority, asks_all: false };
+            let how = How { r: None, level: Level::Majority, asks_all: false, including: None };
             let got = timeout_at(until, self.get_from(context, key, how)).await;
             got.unwrap_or(Err(RequestError::Deadline(deadline)))
         })
+    }
+
+    /// [`Self::get`] with the vote of this replica among the others. Afterwards W replicas hold its record, or a newer one.
+    pub(super) async fn get_including(
+        &self,
+        key: &StoredKey,
+        node: &NodeId,
+        until: Instant,
+    ) -> Result<Option<Record>, RequestError> {
+        let context =
+            RequestContext::begin(&self.replica_client, key, self.clock.now_micros(), until);
+        let r = self.lowered(&context);
+        let how = How { r, level: r.into(), asks_all: false, including: Some(node) };
+        self.get_from(context, key, how).await
     }
 
     /// The record that a majority holds, or soon will. Afterwards, no unfinished write takes its place.
@@ -186,7 +202,7 @@ impl QuorumClient {
     ) -> Result<Option<Record>, RequestError> {
         let context =
             RequestContext::begin(&self.replica_client, key, self.clock.now_micros(), until);
-        let how = How { r: None, level: Level::Majority, asks_all: true };
+        let how = How { r: None, level: Level::Majority, asks_all: true, including: None };
         self.get_from(context, key, how).await
     }
 
@@ -194,7 +210,7 @@ impl QuorumClient {
         &self,
         mut context: RequestContext,
         key: &StoredKey,
-        mut how: How,
+        mut how: How<'_>,
     ) -> Result<Option<Record>, RequestError> {
         let (mut overtaken, mut barred) = (0, 0);
         loop {
@@ -223,7 +239,7 @@ impl QuorumClient {
         &self,
         context: &RequestContext,
         key: &StoredKey,
-        how: How,
+        how: How<'_>,
     ) -> Result<ReadAnswer, Halt<RequestError>> {
         let r = match how.level {
             Level::Majority => context.majority_of_readers(),
@@ -232,6 +248,7 @@ impl QuorumClient {
         // No epoch is compared here, because the configuration was in force in this process when the read
         // began. If the set's R is 1, every write that was complete by then is at all replicas, also here.
         if r == 1
+            && how.including.is_none()
             && let Some(local) = self.replica_client.local()
             && context.readers().contains(&self.replica_client.me)
             && local.is_voting(context.p)
@@ -246,6 +263,11 @@ impl QuorumClient {
             [only] => vec![self.only_vote(context, key, only).await?],
             _ => Box::pin(self.collect(context, key, r, how.asks_all)).await?,
         };
+        if let Some(node) = how.including {
+            let vote = Box::pin(self.only_vote(context, key, node)).await?;
+            votes.retain(|other| other.node != *node);
+            votes.push(vote);
+        }
         if let [ReplicaVote { step, shown: Shown::Whole { record, covered }, .. }] =
             votes.as_mut_slice()
         {
@@ -256,7 +278,7 @@ impl QuorumClient {
         Box::pin(self.reconcile(context, key, (r, how.level), votes)).await
     }
 
-    /// The full vote of a key's only replica. There is none to choose, or to ask in its place.
+    /// The full vote of a replica that no other can stand in for.
     async fn only_vote(
         &self,
         context: &RequestContext,

@@ -192,9 +192,16 @@ fn cluster(settings: &ClusterSettings, mask: bool, add: &mut impl FnMut(&str, Tr
 fn added(settings: &ClusterSettings, mask: bool) -> Vec<(String, Tree)> {
     let window =
         |time: Duration| text(if time.is_zero() { "off".into() } else { format_duration(time) });
+    let list = |items: Vec<Tree>| (!items.is_empty()).then_some(Tree::List(items));
+    let rule = |(prefix, ttl): &(String, Duration)| {
+        Tree::Row(vec![("prefix".to_owned(), text(prefix)), ("ttl".to_owned(), window(*ttl))])
+    };
     let all = [
         ("files", settings.files.as_ref().map(|it| files(it, mask))),
         ("segment_history", settings.segment_history.map(window)),
+        ("changes", settings.changes.map(window)),
+        ("expire", list(settings.expire.iter().map(rule).collect())),
+        ("cors_origins", list(settings.cors_origins.iter().map(text).collect())),
     ];
     all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }

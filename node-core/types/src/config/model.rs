@@ -287,11 +287,19 @@ pub struct ClusterSettings {
     /// Time for which the past of segments is kept; zero keeps none. `None` leaves it to
     /// [`Self::segment_history_of`].
     pub segment_history: Option<Duration>,
+    /// Time for which the feed keeps changes; zero turns it off. `None` leaves it to [`Self::changes_of`].
+    pub changes: Option<Duration>,
+    /// Prefixes of keys, each with the time to live of HTTP writes that name none.
+    pub expire: Vec<(String, Duration)>,
+    /// Origins whose web pages may use the HTTP ports, in lower case.
+    pub cors_origins: Vec<String>,
 }
 
 impl ClusterSettings {
     /// Default of `segment_history` in a cluster that was created with it.
     pub const SEGMENT_HISTORY_DEFAULT: Duration = DAY;
+    /// Default of `changes` in a cluster that was created with it.
+    pub const CHANGES_DEFAULT: Duration = DAY;
 
     /// The time for which the past of segments is kept in a cluster, if any.
     #[must_use]
@@ -301,11 +309,28 @@ impl ClusterSettings {
         self.segment_history.or(usual).filter(|time| !time.is_zero())
     }
 
+    /// The time for which the feed of a cluster keeps changes, if it is on.
+    #[must_use]
+    pub fn changes_of(&self, cluster: Option<ClusterId>) -> Option<Duration> {
+        let is_new = cluster.is_some_and(|cluster| 1 <= cluster.generation());
+        self.changes.or(is_new.then_some(Self::CHANGES_DEFAULT)).filter(|time| !time.is_zero())
+    }
+
+    /// The time to live that the longest matching prefix of `expire` gives a key.
+    #[must_use]
+    pub fn ttl_of(&self, key: &[u8]) -> Option<Duration> {
+        let rules = self.expire.iter().filter(|(prefix, _)| key.starts_with(prefix.as_bytes()));
+        rules
+            .max_by_key(|(prefix, _)| prefix.len())
+            .map(|(_, ttl)| *ttl)
+            .filter(|ttl| !ttl.is_zero())
+    }
+
     /// The [generation](crate::GENERATION) of features that all nodes of a cluster need for these settings. Without
     /// `cluster`, only the settings count that are written out.
     #[must_use]
     pub fn generation(&self, cluster: Option<ClusterId>) -> u8 {
-        u8::from(self.segment_history_of(cluster).is_some())
+        u8::from(self.segment_history_of(cluster).or(self.changes_of(cluster)).is_some())
     }
 }
 
@@ -351,6 +376,9 @@ impl Default for ClusterSettings {
             autoscale: None,
             files: None,
             segment_history: None,
+            changes: None,
+            expire: Vec::new(),
+            cors_origins: Vec::new(),
         }
     }
 }

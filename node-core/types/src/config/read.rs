@@ -8,6 +8,7 @@
 
 mod automatic;
 mod files;
+mod http;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -71,6 +72,9 @@ const ROOT_KEYS: &[&str] = &[
     "autoscale",
     "files",
     "segment_history",
+    "changes",
+    "expire",
+    "cors_origins",
 ];
 const DEPLOYMENT_KEYS: &[&str] = &[
     "read_repair",
@@ -114,6 +118,9 @@ impl Config {
             match key.as_str() {
                 "files" => self.cluster.files = Some(files::files(key, value)?),
                 "segment_history" => self.cluster.segment_history = Some(window(key, value)?),
+                "changes" => self.cluster.changes = Some(window(key, value)?),
+                "expire" => self.cluster.expire = http::expire(key, value)?,
+                "cors_origins" => self.cluster.cors_origins = http::origins(key, value)?,
                 _ => {}
             }
         }
@@ -215,6 +222,9 @@ fn cluster(fields: &Fields<'_>) -> Result<ClusterSettings, ConfigError> {
         autoscale: fields.optional("autoscale", automatic::autoscale)?.flatten(),
         files: fields.optional("files", files::files)?,
         segment_history: fields.optional("segment_history", window)?,
+        changes: fields.optional("changes", window)?,
+        expire: fields.optional("expire", http::expire)?.unwrap_or_default(),
+        cors_origins: fields.optional("cors_origins", http::origins)?.unwrap_or_default(),
     })
 }
 

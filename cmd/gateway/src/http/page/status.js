@@ -6,11 +6,13 @@
 //          ─► process ─► chart        data of /metrics, computed by metrics.js
 //          ─► events                  data of /events
 //          ─► segments ─► browse      data of /segments/ and /sql/, through data.js
+//          ─► keys                    data of /values/, through data.js
 //   all    ─► dom                     elements and texts
 
 import { showCluster } from './cluster.js';
 import { DASH, byId, clock, el, facts, quoted, seconds, setNodes, setText } from './dom.js';
 import { newEvents, showEvents } from './events.js';
+import './keys.js';
 import { showProcess, take, uptime } from './process.js';
 import { showSegments } from './segments.js';
 

@@ -23,14 +23,14 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 const REMOVAL: Duration = Duration::from_secs(86_400);
 
 pub(super) const ACTIVATE_HELP: &str = "\
-A new cluster has these features from the start. In an upgraded one, this command sets segment_history: 1d.
-It refuses unless all nodes answer and run this release; upgrade the proxies too.
+A new cluster has these features from the start. In an upgraded one, this command sets segment_history: 1d
+and changes: 1d. It refuses unless all nodes answer and run this release; upgrade the proxies too.
 
 Exit code 4: a node is not ready, or a migration runs.";
 
 pub(super) const DEACTIVATE_HELP: &str = "\
-Removes the history of all segments for good, and returns once earlier releases can read all data. All
-nodes must answer. If the command is interrupted, repeat it.";
+Removes the history of all segments and the feed's changes for good, and returns once earlier releases can read
+all data. All nodes must answer. If the command is interrupted, repeat it.";
 
 /// Arguments of both commands.
 #[derive(Debug, Args)]
@@ -44,16 +44,22 @@ pub(super) struct ActivateArgs {
 
 pub(super) async fn activate(args: ActivateArgs) -> Result<ExitCode, Failure> {
     let (coordinators, view) = args.url.look().await?;
-    let mut config = (*view.published.config).clone();
-    let window = match config.cluster.segment_history_of(view.published.cluster_id()) {
-        Some(window) => window,
-        None => *config.cluster.segment_history.insert(ClusterSettings::SEGMENT_HISTORY_DEFAULT),
-    };
+    let (mut config, cluster) = ((*view.published.config).clone(), view.published.cluster_id());
+    let settings = &mut config.cluster;
+    let history = settings.segment_history_of(cluster);
+    let history = history.unwrap_or_else(|| {
+        *settings.segment_history.insert(ClusterSettings::SEGMENT_HISTORY_DEFAULT)
+    });
+    let changes = settings.changes_of(cluster);
+    let changes =
+        changes.unwrap_or_else(|| *settings.changes.insert(ClusterSettings::CHANGES_DEFAULT));
     publish(&coordinators, &view, &config).await?;
-    let window = format_duration(window);
+    let (history, changes) = (format_duration(history), format_duration(changes));
     match args.output {
-        Output::Json => print_json(&json!({ "segment_history": window }))?,
-        Output::Text => print(&format!("Active: segments keep their history for {window}."))?,
+        Output::Json => print_json(&json!({ "segment_history": history, "changes": changes }))?,
+        Output::Text => print(&format!(
+            "Active: segments keep their history for {history}, and the feed keeps changes for {changes}."
+        ))?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -61,17 +67,25 @@ pub(super) async fn activate(args: ActivateArgs) -> Result<ExitCode, Failure> {
 pub(super) async fn deactivate(args: ActivateArgs) -> Result<ExitCode, Failure> {
     let (coordinators, view) = args.url.look().await?;
     let mut config = (*view.published.config).clone();
-    // Earlier coordinators refuse a file with the key, so it stays only where the default is on.
+    // Earlier coordinators refuse a file with the keys, so they stay only where the default is on.
     let is_off_by_default = view.published.cluster_id().is_some_and(|id| id.generation() == 0);
-    config.cluster.segment_history = (!is_off_by_default).then_some(Duration::ZERO);
+    let off = (!is_off_by_default).then_some(Duration::ZERO);
+    (config.cluster.segment_history, config.cluster.changes) = (off, off);
     publish(&coordinators, &view, &config).await?;
-    eprintln!("removing the history of all segments");
+    eprintln!("removing the history of all segments, and the changes of the feed");
     args.url.ask(Method::POST, "segments/?expire", |request| request.timeout(REMOVAL)).await?;
+    let document = coordinators.view().await?.published;
+    let all = document.partitions().map(|p| (p, document.placement(p).snapshotters.clone()));
+    let left = coordinators.nodes().steps(&document, all.collect()).await;
+    if 0 < left {
+        let text = format!(
+            "{left} partitions took no step; check tako ctl status, and repeat the command"
+        );
+        return Err(Failure::unavailable(text));
+    }
     match args.output {
-        Output::Json => print_json(&json!({ "segment_history": "off" }))?,
-        Output::Text => {
-            print("Inactive: no segment has a history, and earlier releases can read all data.")?
-        }
+        Output::Json => print_json(&json!({ "segment_history": "off", "changes": "off" }))?,
+        Output::Text => print("Inactive: earlier releases can read all data.")?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -23,8 +23,7 @@ Examples:
   tako ctl ls --after users/7 --limit 100
   tako ctl ls users/ --output json
 
-Keys that are no valid text are shown with \\xNN escapes, and in JSON as key_base64. A new value may be
-missing from the list for some seconds.")]
+Keys that are no valid text are shown with \\xNN escapes, and in JSON as key_base64.")]
 pub(super) struct LsArgs {
     /// List only keys with this prefix
     #[arg(value_name = "PREFIX", default_value = "")]
@@ -83,15 +82,20 @@ pub(super) async fn run(args: LsArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn line(row: &Value, long: bool) -> String {
-    let key = match row["key"].as_str() {
+/// The key of a row, with escapes for all that a terminal would act on.
+pub(super) fn key_of(row: &Value) -> String {
+    match row["key"].as_str() {
         Some(text) => text.escape_debug().to_string(),
         None => {
             let encoded = row["key_base64"].as_str().unwrap_or_default();
             let bytes = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, encoded);
             bytes.unwrap_or_default().escape_ascii().to_string()
         }
-    };
+    }
+}
+
+fn line(row: &Value, long: bool) -> String {
+    let key = key_of(row);
     if !long {
         return key;
     }

@@ -20,6 +20,7 @@ mod source;
 mod stat;
 mod status;
 mod value;
+mod watch;
 
 use std::process::ExitCode;
 
@@ -74,6 +75,8 @@ enum CtlCommand {
     Replay(replay::ReplayArgs),
     /// List keys
     Ls(ls::LsArgs),
+    /// Print the keys that change
+    Watch(watch::WatchArgs),
     /// Show, scan and take the SQLite files that are segments
     Files(files::FilesArgs),
     /// Show the nodes that hold a key
@@ -111,6 +114,7 @@ pub(crate) async fn run(args: CtlArgs) -> Result<ExitCode, Failure> {
         CtlCommand::Delete(args) => value::delete(args).await,
         CtlCommand::Replay(args) => replay::run(args).await,
         CtlCommand::Ls(args) => ls::run(args).await,
+        CtlCommand::Watch(args) => watch::run(args).await,
         CtlCommand::Files(args) => files::run(args).await,
         CtlCommand::Locate(args) => locate::run(args).await,
         CtlCommand::Ring(args) => ring::run(args).await,

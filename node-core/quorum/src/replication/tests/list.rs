@@ -1,25 +1,99 @@
-//! The replicas that a listing asks.
+//! The replicas that a listing asks, and what it makes of their answers.
 
-use tako_flatbuf::Listing;
-use tako_types::NAMESPACE_VALUES;
+use tako_flatbuf::{Listing, MergedListing};
+use tako_types::{NAMESPACE_VALUES, RecordStat};
 
 use super::*;
 use crate::replication::List;
 
-#[tokio::test(start_paused = true)]
-async fn the_partitions_of_a_listing_are_spread_over_their_replicas() {
+/// Keys with the times of their versions. A negative time stands for a tombstone.
+type Rows = &'static [(&'static str, i64)];
+
+fn entries(rows: Rows) -> Vec<(Bytes, RecordStat)> {
+    let stat = |time: i64| {
+        let version = Version { micros: time.unsigned_abs(), origin: 1 };
+        RecordStat { is_tombstone: time < 0, ..RecordStat::value(version, 1) }
+    };
+    rows.iter().map(|(key, time)| (Bytes::from(*key), stat(*time))).collect()
+}
+
+/// Makes a replica answer with pages of two keys. It sees this step, and has `whole` in snapshot and tail together.
+fn holds(fake: &Fake, step: u64, whole: Rows, tail: Rows) {
+    fake.answers(move |request| {
+        let Request::ListMany { partitions, query } = request else { return None };
+        let mut entries = entries(if partitions.whole.is_empty() { tail } else { whole });
+        entries.retain(|(key, _)| Some(key) > query.after.as_ref());
+        let upto = (2 < entries.len()).then(|| entries[1].0.clone());
+        entries.truncate(2);
+        let steps = partitions.all().map(|_| Some(StepNumber(step))).collect();
+        Some(Ok(Response::ListMany(MergedListing { entries, upto, steps })))
+    });
+}
+
+async fn keys(serving: &QuorumClient) -> Vec<Bytes> {
+    let list = List { namespace: NAMESPACE_VALUES, prefix: Bytes::new(), after: None };
+    let listed = serving.list(list).next(serving, 9, LONG).await.expect("a quorum answers");
+    listed.into_iter().map(|(key, _)| key).collect()
+}
+
+/// Checks the keys of listings over replicas that `prepare` scripts, whichever of them is asked first.
+async fn check(prepare: impl Fn(usize, &Fake), expected: &[&str]) -> usize {
     let document = one_bucket(16, 3);
     let ids = document.replicas(PartitionId(0)).to_vec();
     let (serving, fakes, _stop) = serving_over(document, &ids).await;
-    for fake in fakes.values() {
-        fake.answers(|_| {
-            let (entries, upto) = (Vec::new(), None);
-            Some(Ok(Response::List(Listing { entries, upto, step: StepNumber(0), voting: true })))
-        });
+    fakes.values().enumerate().for_each(|(n, fake)| prepare(n, fake));
+    for _ in 0..3 {
+        assert_eq!(keys(&serving).await, expected);
     }
-    let list = List { namespace: NAMESPACE_VALUES, prefix: Bytes::new(), after: None };
-    let listed = serving.list(list).next(&serving, 9, LONG).await.expect("all answer");
-    assert!(listed.is_empty());
-    let asked: Vec<usize> = fakes.values().map(|fake| fake.asked("other")).collect();
-    assert!(asked.iter().all(|count| (5..=6).contains(count)), "{asked:?}");
+    fakes.values().map(|fake| fake.asked("other")).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_costs_one_call_to_each_of_r_nodes() {
+    assert_eq!(check(|_, fake| holds(fake, 1, &[("a", 1)], &[]), &["a"]).await, 3 * 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_missed_writes_and_deletions_does_not_decide_a_listing() {
+    const MISSED: Rows = &[("a", 2), ("b", -2), ("c", 2), ("e", 2)];
+    let prepare = |n, fake: &Fake| match n {
+        0 => holds(fake, 1, &[("b", 1), ("d", 1)], &[("b", 1)]),
+        _ => holds(fake, 1, &[("a", 2), ("b", -2), ("c", 2), ("d", 1), ("e", 2)], MISSED),
+    };
+    check(prepare, &["a", "c", "d", "e"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tail_of_a_later_step_does_not_count_without_its_snapshot() {
+    let prepare = |n, fake: &Fake| match n {
+        0 => holds(fake, 1, &[("b", 1)], &[("b", 1)]),
+        _ => holds(fake, 2, &[("a", 2), ("b", -2)], &[]),
+    };
+    check(prepare, &["a"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_node_is_passed_over() {
+    let prepare = |n, fake: &Fake| match n {
+        0 => fake.answers(|_| None),
+        _ => holds(fake, 1, &[("a", 1)], &[]),
+    };
+    check(prepare, &["a"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_of_an_earlier_release_are_asked_for_each_partition() {
+    let prepare = |_, fake: &Fake| {
+        fake.answers(|request| {
+            let is_its_own = matches!(request, Request::List { partition: PartitionId(9), .. });
+            let entries = entries(if is_its_own { &[("a", 1)] } else { &[] });
+            Some(Ok(Response::List(Listing {
+                entries,
+                upto: None,
+                step: StepNumber(0),
+                voting: true,
+            })))
+        });
+    };
+    check(prepare, &["a"]).await;
 }

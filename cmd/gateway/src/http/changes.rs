@@ -1,0 +1,217 @@
+//! `GET /changes/`: the change feed, as one answer or as server-sent events. docs/guides/changes.md documents it.
+//!
+//! Invariant: the next page is fetched only when the client has taken the one before. So a client that does not read holds
+//! one page, which counts as memory for work.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use axum::{
+    body::Body,
+    extract::State,
+    http::{HeaderName, Method, StatusCode, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use tako_node_core::{
+    budget::Share,
+    replication::{FeedError, RequestError, Watcher},
+};
+use tako_types::{
+    DELETED_SEGMENT_EXPIRY, NAMESPACE_SEGMENTS, NAMESPACE_VALUES, RecordStat, limits::KEY_BYTES_MAX,
+};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    access::refused,
+    key::{Plus, decode},
+    outgoing::counting,
+    problem::Problem,
+    row,
+    sql::is_on,
+    values::parse_ttl,
+};
+use crate::{Gateway, access::Grant, share::BUSY};
+
+const WAIT_MAX: Duration = Duration::from_secs(300);
+/// Longest silence of a stream. Load balancers close idle connections.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+const EVENTS_TYPE: &str = "text/event-stream";
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+#[derive(Debug, Default)]
+struct ChangesQuery {
+    prefix: Bytes,
+    cursor: Option<String>,
+    wait: Duration,
+    wants_segments: bool,
+    wants_events: bool,
+}
+
+/// A request while it waits or streams.
+struct Watching {
+    gateway: Arc<Gateway>,
+    watcher: Watcher,
+    query: ChangesQuery,
+    grant: Option<Grant>,
+    closing: CancellationToken,
+    _place: OwnedSemaphorePermit,
+}
+
+pub(super) async fn on_changes(
+    State(gateway): State<Arc<Gateway>>,
+    head: Parts,
+) -> Result<Response, Problem> {
+    if head.method != Method::GET {
+        return Err(Problem::method("GET"));
+    }
+    let (query, grant) = (query_of(&head)?, head.extensions.get::<Grant>().cloned());
+    drop(head);
+    grant.iter().try_for_each(|it| it.may_list(&query.prefix)).map_err(|it| refused(&it))?;
+    let place = gateway.watchers.clone().try_acquire_owned().map_err(|_| {
+        RequestError::Busy(
+            "this process has all the watchers that it takes; add proxies".to_owned(),
+        )
+    })?;
+    let namespace = if query.wants_segments { NAMESPACE_SEGMENTS } else { NAMESPACE_VALUES };
+    let (keys, cursor) = ((namespace, &query.prefix[..]), query.cursor.as_deref());
+    let watcher = gateway.serving.watch(keys, cursor, gateway.deadline()).await?;
+    let closing = gateway.options.events.closing();
+    let watching = Watching { gateway, watcher, query, grant, closing, _place: place };
+    match watching.query.wants_events {
+        true => watching.stream().await,
+        false => watching.answer().await,
+    }
+}
+
+impl Watching {
+    /// The next changes; none if the process stops.
+    async fn next(&mut self, wait: Duration) -> Result<Vec<(Bytes, RecordStat)>, Problem> {
+        let next = self.watcher.next(wait, self.gateway.deadline());
+        let changed = self.closing.run_until_cancelled(next).await.transpose()?;
+        // The token may have been withdrawn meanwhile.
+        if let Some(grant) = &mut self.grant {
+            grant
+                .renew()
+                .and_then(|()| grant.may_list(&self.query.prefix))
+                .map_err(|it| refused(&it))?;
+        }
+        Ok(changed.unwrap_or_default())
+    }
+
+    fn put_row(&self, out: &mut Vec<u8>, (key, stat): &(Bytes, RecordStat)) {
+        let is_gone = self.query.wants_segments && stat.expires_at_micros == DELETED_SEGMENT_EXPIRY;
+        match !is_gone && stat.is_live_at(self.gateway.serving.clock().now_micros()) {
+            true => row::put_value(out, key, stat, None),
+            false => row::put_deleted(out, key, stat),
+        }
+    }
+
+    async fn answer(mut self) -> Result<Response, Problem> {
+        let mut out = b"{\"changes\":[".to_vec();
+        for (n, changed) in self.next(self.query.wait).await?.iter().enumerate() {
+            out.extend_from_slice(if n == 0 { b"\n" } else { b",\n" });
+            self.put_row(&mut out, changed);
+        }
+        let (cursor, more) = (self.watcher.cursor(), self.watcher.is_behind());
+        out.extend_from_slice(
+            format!("\n],\"cursor\":\"{cursor}\",\"more\":{more}}}\n").as_bytes(),
+        );
+        let headers =
+            [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
+        let bytes = out.len();
+        Ok(counting(&self.gateway, (headers, out).into_response(), bytes).await)
+    }
+
+    async fn stream(mut self) -> Result<Response, Problem> {
+        // Errors before the first byte are reported by the HTTP status.
+        let first = self.events(Duration::ZERO).await?;
+        let rest = stream::unfold(Some(self), async |watching| {
+            let mut watching = watching.filter(|it| !it.closing.is_cancelled())?;
+            Some(match watching.events(HEARTBEAT).await {
+                Ok(events) => (events, Some(watching)),
+                Err(problem) => {
+                    (format!("event: failure\ndata: {}\n\n", problem.json()).into(), None)
+                }
+            })
+        });
+        let headers = [
+            (header::CONTENT_TYPE, EVENTS_TYPE),
+            (header::CACHE_CONTROL, "no-store"),
+            // Otherwise nginx holds events back.
+            (HeaderName::from_static("x-accel-buffering"), "no"),
+        ];
+        let body = stream::iter([first]).chain(rest).map(Ok::<_, Infallible>);
+        Ok((headers, Body::from_stream(body)).into_response())
+    }
+
+    /// An event for each of the next changes. The cursor is the id of the last one, or stands alone.
+    async fn events(&mut self, wait: Duration) -> Result<Bytes, Problem> {
+        let mut out = Vec::new();
+        for (n, changed) in self.next(wait).await?.iter().enumerate() {
+            out.extend_from_slice(if n == 0 { b"data: " } else { b"\ndata: " });
+            self.put_row(&mut out, changed);
+            out.push(b'\n');
+        }
+        out.extend_from_slice(format!("id: {}\n\n", self.watcher.cursor()).as_bytes());
+        let mut share = Share::default();
+        if !self.gateway.budget().try_grow(&mut share, out.len()) {
+            return Err(RequestError::Busy(BUSY.to_owned()).into());
+        }
+        Ok(share.attach(out.into()))
+    }
+}
+
+fn query_of(head: &Parts) -> Result<ChangesQuery, Problem> {
+    let text_of = |name| head.headers.get(name).map(|it| String::from_utf8_lossy(it.as_bytes()));
+    let wants_events = text_of(header::ACCEPT).is_some_and(|accept| accept.contains(EVENTS_TYPE));
+    let mut query = ChangesQuery { wants_events, ..ChangesQuery::default() };
+    for pair in head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let value = decode(value.as_bytes(), Plus::Space)?;
+        let text = String::from_utf8_lossy(&value);
+        match (name, &*text) {
+            ("prefix", _) if KEY_BYTES_MAX < value.len() => {
+                return Err(
+                    Problem::invalid("prefix is longer than any key").limit(KEY_BYTES_MAX as u64)
+                );
+            }
+            ("prefix", _) => query.prefix = value.clone(),
+            ("cursor", _) => query.cursor = Some(text.into_owned()),
+            ("segments", _) => query.wants_segments = is_on(name, &text)?,
+            ("format", "json" | "sse") => query.wants_events = text == "sse",
+            ("format", _) => {
+                return Err(Problem::invalid(format!("format={text}: use json or sse")));
+            }
+            ("wait", "" | "0" | "0s" | "0ms") => query.wait = Duration::ZERO,
+            ("wait", _) => {
+                let wrong = || {
+                    Problem::invalid(format!("wait={text}: use a duration up to 5m, such as 30s"))
+                };
+                query.wait = parse_ttl(&text).filter(|wait| *wait <= WAIT_MAX).ok_or_else(wrong)?;
+            }
+            _ => {
+                let text =
+                    format!("{name} is unknown; use prefix, cursor, wait, segments or format");
+                return Err(Problem::invalid(text));
+            }
+        }
+    }
+    // A browser that connects again repeats the address, and adds the newer cursor.
+    let last = text_of(LAST_EVENT_ID).filter(|last| !last.is_empty()).map(String::from);
+    query.cursor = last.or(query.cursor).filter(|cursor| !cursor.is_empty());
+    Ok(query)
+}
+
+impl From<FeedError> for Problem {
+    fn from(error: FeedError) -> Self {
+        let (status, title) = match error {
+            FeedError::Request(error) => return error.into(),
+            FeedError::Off => (StatusCode::CONFLICT, "the feed is off"),
+            FeedError::Damaged => (StatusCode::BAD_REQUEST, "bad request"),
+            FeedError::Foreign | FeedError::Gone => (StatusCode::GONE, "gone"),
+        };
+        Self::new(status, title).detail(error.to_string())
+    }
+}
