@@ -144,6 +144,11 @@ impl Dispatcher {
                 let (answer, body) = segments.serve(&self.quorum_client, call, body).await?;
                 Ok(Response::Segment { answer, body })
             }
+            Request::Flushed { incarnation, all } => {
+                all.iter().try_for_each(|flushed| self.replica.exists(flushed.partition))?;
+                self.snapshotter.on_flushed(incarnation, &all);
+                Ok(Response::Health { state: self.replica.state() })
+            }
             Request::Scrub(order) => self.healer.on_order(&order).map(Response::Scrub),
             request => self.replica.answer(epoch, request).await,
         }

@@ -7,6 +7,7 @@
 //! Owns every task of the node; `stop` ends them in order. [`NodeOptions`] supplies everything
 //! external: clock, network, disk and store.
 
+mod bill;
 mod comeback;
 mod configure;
 mod drain;

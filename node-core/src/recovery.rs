@@ -8,6 +8,8 @@
 //! that are not recovering. This holds for each set that takes writes; the tails of all other
 //! replicas suffice too.
 //!
+//! If that was not possible, a step first merges the log into the snapshot.
+//!
 //! Invariant: from then on it holds every acknowledged write that is not in the snapshot. A node
 //! that takes no writes for a partition has nothing to refill.
 
@@ -18,7 +20,7 @@ use parking_lot::Mutex;
 use tako_flatbuf::{NodeState, Record, Request, Response, RpcError};
 use tako_types::{
     ErrorKind, Incarnation, Lsn, NodeId, PartitionId, StepNumber, StoredKey, Version,
-    limits::CALL_DEADLINE,
+    limits::{CALL_DEADLINE, STORE_DEADLINE},
 };
 use tokio::{
     sync::Semaphore,
@@ -30,6 +32,7 @@ use crate::{
     engine::{Engine, Intent},
     replica::Replica,
     replica_client::ReplicaClient,
+    snapshotter::rendezvous,
 };
 
 /// Partitions opened or refilled at the same time.
@@ -43,6 +46,8 @@ const AGAIN_AFTER_MAX: Duration = Duration::from_millis(500);
 const QUIET: Duration = Duration::from_secs(3);
 /// Interval at which the refilled partitions are stored in the identity.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
+/// A step takes less time than the copy of a tail with more entries.
+const LONG_TAIL: usize = 2_048;
 /// Keys requested in one Fetch.
 const FETCH_KEYS: usize = 1_024;
 
@@ -205,6 +210,7 @@ async fn refill_round(
     }
     let mut others = placement.writers();
     others.retain(|node| *node != replica_client.me);
+    shorten_tails(replica_client, engine, p).await;
     let pulls = stream::iter(others.clone())
         .map(|node| async move {
             let pulled = pull_all(replica_client, engine, p, &node).await;
@@ -213,7 +219,7 @@ async fn refill_round(
         .buffer_unordered(others.len().max(1))
         .collect::<Vec<_>>()
         .await;
-    let mut intact = Vec::new();
+    let (mut intact, mut steppers) = (Vec::new(), vec![replica_client.me.clone()]);
     let mut answered = 0;
     let mut newest = StepNumber(0);
     let mut found = 0;
@@ -228,6 +234,9 @@ async fn refill_round(
                 found += pulled.entries;
                 promised = promised.max(pulled.promised);
                 overtaken |= pulled.overtaken;
+                if pulled.state != NodeState::Starting && !accept_loss {
+                    steppers.push(node.clone());
+                }
                 if matches!(pulled.state, NodeState::Serving | NodeState::Draining) {
                     intact.push(node);
                 }
@@ -249,6 +258,10 @@ async fn refill_round(
     let intact = intact.len();
     let everybody = answered == others.len();
     if enough || everybody || accept_loss {
+        let lost_after = engine.step(p);
+        if !enough {
+            merge_log(replica_client, engine, p, &steppers).await?;
+        }
         // A cluster that never held any record has nothing to lose.
         let unused = everybody && found == 0 && engine.step(p).0 == 0;
         if !enough && !others.is_empty() && !unused {
@@ -257,7 +270,7 @@ async fn refill_round(
                 intact,
                 "possible_loss: voting again, although too few other replicas have intact data"
             );
-            engine.note_loss(p, Some(engine.step(p)));
+            engine.note_loss(p, Some(lost_after));
         }
         // Every promise of the lost folder that matters was also given by one of the replicas
         // asked.
@@ -266,6 +279,63 @@ async fn refill_round(
         return Ok(());
     }
     Err(format!("{intact} others have intact data; waiting for {}", missing.join(", ")))
+}
+
+/// Opens a step that has all that the log has. The first of `steppers` takes it, so that they do not fence each other.
+async fn merge_log(
+    replica_client: &ReplicaClient,
+    engine: &Engine,
+    p: PartitionId,
+    steppers: &[NodeId],
+) -> Result<(), String> {
+    let unreadable = |error| format!("snapshot not readable yet: {error}");
+    let view = match engine.view(p) {
+        Some(view) => view,
+        None => engine.open_latest(p).await.map_err(unreadable)?,
+    };
+    let Some(first) =
+        rendezvous(p, steppers).into_iter().next().filter(|_| view.meta.open_log().is_some())
+    else {
+        return Ok(());
+    };
+    match replica_client.call(first, 10 * CALL_DEADLINE, Request::ForceStep { partition: p }).await
+    {
+        Ok(Response::ForceStep { step }) if step <= engine.step(p) && view.meta.step <= step => {
+            Ok(())
+        }
+        Ok(Response::ForceStep { step }) if view.meta.step <= step => {
+            engine.open_latest(p).await.map(drop).map_err(unreadable)
+        }
+        Ok(_) => Err(format!("{first} has not opened the newest step yet")),
+        Err(error) => Err(format!("the log is not merged yet: {}", error.message)),
+    }
+}
+
+/// Asks for a step if the log has let the tails grow long. If that fails, they are copied.
+async fn shorten_tails(replica_client: &ReplicaClient, engine: &Engine, p: PartitionId) {
+    let Some(view) = engine.view(p) else { return };
+    let nodes = view.meta.open_log().map_or(&[][..], |mark| &mark.nodes);
+    let is_serving = |node: &&NodeId| {
+        **node != replica_client.me && replica_client.membership.read_rank(node) == 0
+    };
+    let Some(node) = rendezvous(p, nodes).into_iter().find(is_serving) else { return };
+    let (incarnation, after) = view.meta.coverage.get(node).copied().unwrap_or_default();
+    let (puller, puller_incarnation) = (replica_client.me.clone(), engine.incarnation());
+    let request = Request::Tail {
+        partition: p,
+        after,
+        incarnation,
+        puller,
+        puller_incarnation,
+        urgent: true,
+    };
+    if let Ok(Response::Tail { entries, .. }) =
+        replica_client.call(node, CALL_DEADLINE, request).await
+        && LONG_TAIL < entries.len()
+    {
+        let _ =
+            replica_client.call(node, STORE_DEADLINE, Request::ForceStep { partition: p }).await;
+    }
 }
 
 /// Pulls another replica's whole tail of a partition into this node's journal.
@@ -288,6 +358,7 @@ async fn pull_all(
             incarnation: folder,
             puller: replica_client.me.clone(),
             puller_incarnation: engine.incarnation(),
+            urgent: false,
         };
         let answer = replica_client.call(node, CALL_DEADLINE, request).await?;
         let Response::Tail {

@@ -46,6 +46,8 @@ pub struct Replica {
     /// See [`Self::disk_fault`]; `node/faults.rs` sets both.
     pub(crate) disk_fault: Mutex<Option<String>>,
     pub(crate) store_fault: Mutex<Option<String>>,
+    /// See [`Self::bill_cents`]; `node/bill.rs` sets it.
+    pub(crate) bill_cents: Mutex<Option<u32>>,
 }
 
 impl Replica {
@@ -68,6 +70,7 @@ impl Replica {
             drift_refused: AtomicU64::new(0),
             disk_fault: Mutex::default(),
             store_fault: Mutex::default(),
+            bill_cents: Mutex::default(),
         })
     }
 
@@ -112,6 +115,12 @@ impl Replica {
     #[must_use]
     pub fn store_fault(&self) -> Option<String> {
         self.store_fault.lock().clone()
+    }
+
+    /// The price of a month of this node's requests to the object store, once it has run for some minutes.
+    #[must_use]
+    pub fn bill_cents(&self) -> Option<u32> {
+        *self.bill_cents.lock()
     }
 
     fn is_draining(&self) -> bool {
@@ -166,7 +175,7 @@ impl Replica {
                 self.not_stale(epoch)?;
                 self.stat(partition, &keys, merged).await
             }
-            Request::Tail { partition, after, incarnation, puller, puller_incarnation } => {
+            Request::Tail { partition, after, incarnation, puller, puller_incarnation, .. } => {
                 self.exists(partition)?;
                 self.on_puller(&puller, puller_incarnation).await?;
                 // Read after the puller's data folder became known. Every later promise names that
@@ -183,6 +192,8 @@ impl Replica {
                     more: page.more,
                     promised,
                     lost_after: self.engine.lost_after(partition),
+                    may_flush: self.state() == NodeState::Serving
+                        && self.engine.may_flush(partition),
                 })
             }
             Request::Fetch { partition, keys } => {
@@ -232,6 +243,7 @@ impl Replica {
             }
             Request::Change { .. }
             | Request::Gossip(_)
+            | Request::Flushed { .. }
             | Request::ForceStep { .. }
             | Request::Segment { .. }
             | Request::Scrub(_) => {
@@ -272,7 +284,7 @@ impl Replica {
     }
 
     /// Accepts every partition of the cluster, placed here or not, because a leaving node must answer too.
-    fn exists(&self, p: PartitionId) -> Result<(), RpcError> {
+    pub(crate) fn exists(&self, p: PartitionId) -> Result<(), RpcError> {
         if u32::from(p.0) < 1 << self.engine.partitions_log2() {
             return Ok(());
         }
@@ -345,6 +357,7 @@ impl Replica {
             let meta = Meta {
                 step: announced.step,
                 highest: announced.highest,
+                log: reader.meta().log.clone(),
                 coverage: announced
                     .coverage
                     .into_iter()

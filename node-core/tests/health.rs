@@ -58,6 +58,8 @@ async fn a_full_disk_is_named_and_counts_as_a_lost_node_until_it_has_room() {
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_refuses_only_new_files_is_named_too() {
     let (cluster, disks) = started().await;
+    // The ceiling that the start has saved must pass.
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     disks[2].fail_always(Call::Create, Fault::Error(ErrorKind::ReadOnlyFilesystem));
     put(cluster.serving("n3"), "k", "v").await.expect_err("the clock's ceiling is not saved");
     must_tell(cluster.serving("n1"), "data/n3 refuses new files (read-only").await;

@@ -20,7 +20,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Starts three nodes with the default interval and these journal sizes.
 async fn three(journal: &str) -> Cluster {
-    let config = one_bucket(3).replace("snapshot: {interval: 300ms}\n", "");
+    let config = one_bucket(3)
+        .replace("snapshot: {interval: 300ms}\nstep_interval: 1s", "step_interval: 30s");
     let mut cluster = Cluster::in_runtime_time(&format!("journal: {{{journal}}}\n{config}"));
     cluster.start_all(&THREE).await;
     cluster

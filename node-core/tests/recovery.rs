@@ -347,6 +347,7 @@ async fn a_partition_that_does_not_exist_is_refused() {
         incarnation: Incarnation(0),
         puller: NodeId::new("x"),
         puller_incarnation: Incarnation(0),
+        urgent: false,
     };
     for request in [tail, Request::Fetch { partition, keys: vec![crate::common::key("k")] }] {
         let error = cluster.node("n1").replica.handle(request).await.expect_err("refused");

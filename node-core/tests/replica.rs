@@ -149,6 +149,7 @@ async fn who_does_not_vote_on_a_partition_says_so_with_its_tail() {
             incarnation: MINE,
             puller: NodeId::new("n1"),
             puller_incarnation: Incarnation(0),
+            urgent: false,
         };
         match replica.handle(request).await.expect("a tail") {
             Response::Tail { state, .. } => state,

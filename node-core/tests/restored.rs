@@ -3,28 +3,18 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use crate::common::{Cluster, RuntimeClock, get, one_bucket, put};
-use tako_flatbuf::{NodeState, Record, merge_encoded};
+use crate::common::{Cluster, RuntimeClock, get, logged::records, one_bucket, put};
+use tako_flatbuf::NodeState;
 use tako_node_core::node::Node;
 use tako_snapshot::{
     Store,
-    backup::{Backups, Method, RecordFns, RestoreOptions, restore},
+    backup::{Backups, Method, RestoreOptions, restore},
 };
 use tako_types::{Clock, ClusterId};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const MINUTE: Duration = Duration::from_secs(60);
-
-fn records() -> RecordFns {
-    RecordFns {
-        merge: merge_encoded,
-        inspect: |_, record| match Record::decode(record.clone()) {
-            Ok(record) => Ok(record.stat()),
-            Err(error) => Err(error.to_string()),
-        },
-    }
-}
 
 /// Returns a stopped cluster of one node whose data was restored to another root. That root does
 /// not answer yet. The node's folder is from the old root.
@@ -44,6 +34,8 @@ async fn moved_to_a_root_that_is_away(partitions_log2: u32) -> Cluster {
         verify: false,
         cluster: ClusterId(2),
         configuration: None,
+        grace: Duration::ZERO,
+        past: None,
     };
     restore(&old, None, new.clone(), &options, clock, records(), &|_| {}).await.expect("restored");
     old.close().await;

@@ -426,6 +426,7 @@ async fn who_was_asked_for_its_tail_by_a_new_folder_names_it_in_every_acknowledg
         incarnation: MINE,
         puller: n1.clone(),
         puller_incarnation: Incarnation(9),
+        urgent: false,
     };
     replica.handle(tail).await.expect("a tail");
     let kept = Identity::load(&FsDisk, alone.dir.path()).expect("intact");

@@ -87,6 +87,11 @@ pub(crate) fn floor_millis(manifest: &VersionedManifest) -> i64 {
     manifest.last_l0_clock_tick().max(i64::try_from(newest).unwrap_or(i64::MAX))
 }
 
+/// [`floor_millis`] in microseconds.
+pub(crate) fn floor_micros(manifest: &VersionedManifest) -> u64 {
+    u64::try_from(floor_millis(manifest)).unwrap_or(0).saturating_mul(1_000)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::AtomicU64;

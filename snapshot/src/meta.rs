@@ -3,7 +3,7 @@
 //! Invariant: coverage never shrinks and never goes back. It has one entry per node id, which is never
 //! removed. The first byte is the version of the format; the layout is in docs/formats/snapshot.md.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tako_types::{Incarnation, Lsn, NodeId, StepNumber, Version};
@@ -12,6 +12,8 @@ use tako_types::{Incarnation, Lsn, NodeId, StepNumber, Version};
 pub type Coverage = BTreeMap<NodeId, (Incarnation, Lsn)>;
 
 const FORMAT: u8 = 1;
+/// The format of a row with a [`LogMark`]. Earlier releases refuse it, so they cannot overlook the log.
+const FORMAT_WITH_LOG: u8 = 2;
 
 /// A snapshot's description of itself. Each step commits it in the same batch as the records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -22,9 +24,30 @@ pub struct Meta {
     pub coverage: Coverage,
     /// At or above the version of every record that was ever in the snapshot.
     pub highest: Version,
+    /// Present if the log or the history was on.
+    pub log: Option<LogMark>,
+}
+
+/// A step's place in the log.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LogMark {
+    /// The folder of the process that wrote the step. No other process flushes on top of it.
+    pub writer: String,
+    /// The time of the step, in microseconds since the Unix epoch.
+    pub micros: u64,
+    /// The numbers of that process's objects that may have sections on top of the step.
+    pub objects: Range<u64>,
+    /// The replicas whose tails these sections hold. Without any, no section follows the step.
+    pub nodes: Vec<NodeId>,
 }
 
 impl Meta {
+    /// The mark, if the log may hold writes that this step lacks.
+    #[must_use]
+    pub fn open_log(&self) -> Option<&LogMark> {
+        self.log.as_ref().filter(|mark| !mark.nodes.is_empty())
+    }
+
     /// The meta row after one more step. Coverage entries only move forward.
     pub(crate) fn advanced(&self, coverage: &Coverage, highest: Version) -> Self {
         let mut next = self.clone();
@@ -39,17 +62,22 @@ impl Meta {
 
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(32 + self.coverage.len() * 32);
-        out.put_u8(FORMAT);
+        out.put_u8(if self.log.is_some() { FORMAT_WITH_LOG } else { FORMAT });
         out.put_u64(self.step.0);
         out.put_u64(self.highest.micros);
         out.put_u64(self.highest.origin);
         out.put_u32(u32::try_from(self.coverage.len()).unwrap_or(u32::MAX));
         for (node, (incarnation, lsn)) in &self.coverage {
-            let name = node.as_str().as_bytes();
-            out.put_u16(u16::try_from(name.len()).unwrap_or(u16::MAX));
-            out.put_slice(name);
+            put_name(&mut out, node.as_str());
             out.put_u64(incarnation.0);
             out.put_u64(lsn.0);
+        }
+        if let Some(LogMark { writer, micros, objects, nodes }) = &self.log {
+            put_name(&mut out, writer);
+            for number in [*micros, objects.start, objects.end, nodes.len() as u64] {
+                out.put_u64(number);
+            }
+            nodes.iter().for_each(|node| put_name(&mut out, node.as_str()));
         }
         out.freeze()
     }
@@ -57,8 +85,10 @@ impl Meta {
     /// Decodes the bytes of [`Self::encode`]. The error text says what is wrong with them.
     pub(crate) fn decode(mut bytes: Bytes) -> Result<Self, String> {
         let format = bytes.try_get_u8().map_err(short)?;
-        if format != FORMAT {
-            return Err(format!("meta row has format {format}, this program knows {FORMAT}"));
+        if ![FORMAT, FORMAT_WITH_LOG].contains(&format) {
+            return Err(format!(
+                "meta row has format {format}, this program knows {FORMAT} and {FORMAT_WITH_LOG}"
+            ));
         }
         let step = StepNumber(bytes.try_get_u64().map_err(short)?);
         let highest = Version {
@@ -68,22 +98,41 @@ impl Meta {
         let count = bytes.try_get_u32().map_err(short)?;
         let mut coverage = Coverage::new();
         for _ in 0..count {
-            let name_bytes = usize::from(bytes.try_get_u16().map_err(short)?);
-            if bytes.len() < name_bytes {
-                return Err("meta row is cut short".to_owned());
-            }
-            let name = bytes.split_to(name_bytes);
-            let name = std::str::from_utf8(&name).map_err(|_| "a node id is not UTF-8")?;
+            let name = name(&mut bytes)?;
             let incarnation = Incarnation(bytes.try_get_u64().map_err(short)?);
             let lsn = Lsn(bytes.try_get_u64().map_err(short)?);
-            coverage.insert(NodeId::new(name), (incarnation, lsn));
+            coverage.insert(NodeId::new(&name), (incarnation, lsn));
         }
+        let log = (format == FORMAT_WITH_LOG).then(|| mark(&mut bytes)).transpose()?;
         if bytes.is_empty() {
-            Ok(Self { step, coverage, highest })
+            Ok(Self { step, coverage, highest, log })
         } else {
             Err(format!("meta row has {} bytes too many", bytes.len()))
         }
     }
+}
+
+fn mark(bytes: &mut Bytes) -> Result<LogMark, String> {
+    let writer = name(bytes)?;
+    let mut number = || bytes.try_get_u64().map_err(short);
+    let (micros, objects, count) = (number()?, number()?..number()?, number()?);
+    let nodes =
+        (0..count).map(|_| name(bytes).map(|name| NodeId::new(&name))).collect::<Result<_, _>>()?;
+    Ok(LogMark { writer, micros, objects, nodes })
+}
+
+pub(crate) fn put_name(out: &mut BytesMut, name: &str) {
+    out.put_u16(u16::try_from(name.len()).unwrap_or(u16::MAX));
+    out.put_slice(name.as_bytes());
+}
+
+pub(crate) fn name(bytes: &mut Bytes) -> Result<String, String> {
+    let length = usize::from(bytes.try_get_u16().map_err(short)?);
+    if bytes.len() < length {
+        return Err("meta row is cut short".to_owned());
+    }
+    String::from_utf8(bytes.split_to(length).into())
+        .map_err(|_| "a node id is not UTF-8".to_owned())
 }
 
 fn short(_: bytes::TryGetError) -> String {
@@ -102,6 +151,7 @@ mod tests {
                 (NodeId::new("n2"), (Incarnation(1), Lsn(0))),
             ]),
             highest: Version { micros: 0x0102, origin: 0xff },
+            log: None,
         }
     }
 
@@ -120,6 +170,20 @@ mod tests {
     }
 
     #[test]
+    fn a_mark_follows_the_coverage_in_a_format_of_its_own() {
+        let log = Some(LogMark {
+            writer: "w".into(),
+            micros: 1,
+            objects: 2..3,
+            nodes: vec![NodeId::new("n")],
+        });
+        let meta = Meta { log, ..sample() };
+        let mark = b"\0\x01w\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x01\0\x01n";
+        assert_eq!(meta.encode(), [&[2], &sample().encode()[1..], mark].concat());
+        assert_eq!(Meta::decode(meta.encode()), Ok(meta));
+    }
+
+    #[test]
     fn damaged_or_newer_bytes_are_refused_not_misread() {
         let good = sample().encode();
         for cut in 0..good.len() {
@@ -129,9 +193,9 @@ mod tests {
         longer.push(0);
         assert!(Meta::decode(Bytes::from(longer)).is_err());
         let mut newer = good.to_vec();
-        newer[0] = 2;
+        newer[0] = 3;
         let error = Meta::decode(Bytes::from(newer)).expect_err("newer");
-        assert_eq!(error, "meta row has format 2, this program knows 1");
+        assert_eq!(error, "meta row has format 3, this program knows 1 and 2");
     }
 
     /// Method: decodes damaged golden bytes, and noise from a generator with a fixed seed.

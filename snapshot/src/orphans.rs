@@ -1,6 +1,6 @@
 //! Finds objects and checkpoints in the store that nothing needs. Deletes them only on demand.
 //!
-//! Known names under a cluster's root are `cluster`, the markers of a restore, `config/`, `backups/`, and
+//! Known names under a cluster's root are `cluster`, the markers of a restore, `config/`, `backups/`, `log/`, and
 //! `partitions/<k>-<p>/db` of the configured k, and `files/` for other programs. Everything else is an orphan.
 //!
 //! Invariant: data that a view or a backup needs is never deleted. Only two kinds of orphans are ever
@@ -30,12 +30,13 @@ use crate::{
     SnapshotError, Snapshots, StoreError,
     backup::{CHECKPOINT, DOCUMENT, FOLDER},
     clock::StoreClock,
+    log::LOG,
     snapshots::{Shared, bounded},
     store::{EXPORTS, RESTORED, RESTORING},
 };
 
 /// Known folders directly under the root. In `probe`, a starting node tests the abilities of the store.
-const KNOWN_FOLDERS: [&str; 5] = ["config", EXPORTS, FOLDER, "partitions", "probe"];
+const KNOWN_FOLDERS: [&str; 6] = ["config", EXPORTS, FOLDER, LOG, "partitions", "probe"];
 const KNOWN_OBJECTS: [&str; 3] = ["cluster", RESTORING, RESTORED];
 /// Deadline for listing the objects of one folder, and for deleting them.
 const FOLDER_DEADLINE: Duration = Duration::from_secs(120);

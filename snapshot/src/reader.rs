@@ -65,6 +65,8 @@ pub struct PartitionReader {
     checkpoint: Checkpoint,
     l0_tables: usize,
     pub(crate) table_bytes: u64,
+    /// The time of the newest table, which is not before that of the step.
+    pub(crate) table_micros: u64,
     pub(crate) chunks: Chunks,
     pub(crate) changes: OnceCell<Option<changes::State>>,
     /// Protects the copies of this state's tables from deletion.
@@ -89,6 +91,7 @@ impl PartitionReader {
             changes: OnceCell::new(),
             checkpoint: Checkpoint { manifest: manifest.id(), ..checkpoint },
             l0_tables: manifest.l0().len(),
+            table_micros: crate::clock::floor_micros(&manifest),
             _copies: shared.copies.use_all(&shared.db_path(partition), &manifest),
             table_bytes: manifest.all_sst_views().map(|view| view.estimate_size()).sum(),
         };

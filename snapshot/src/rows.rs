@@ -9,7 +9,7 @@
 //! Invariants: due rows sort by time, so all rows that are due form one range. Of two values of a listing
 //! row, the one with the greater bytes is the newer one.
 
-use std::ops::Bound;
+use std::{ops::Bound, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tako_types::{RecordStat, StoredKey, Version};
@@ -58,6 +58,21 @@ pub struct DueRow {
 }
 
 impl DueRow {
+    /// The row of a record that a step writes at `now_micros`; `None` if it never expires.
+    ///
+    /// A version can be ahead of the clocks. Its record stays until they have passed it, because it hides lower ones.
+    #[must_use]
+    pub fn of(key: &Bytes, stat: &RecordStat, grace: Duration, now_micros: u64) -> Option<Self> {
+        let from = match (stat.is_tombstone, stat.expires_at_micros) {
+            (true, _) => now_micros,
+            (false, 0) => return None,
+            (false, expires) => now_micros.max(expires),
+        };
+        let grace = u64::try_from(grace.as_micros()).unwrap_or(u64::MAX);
+        let at_micros = from.max(stat.version.micros).saturating_add(grace);
+        Some(Self { at_micros, key: key.clone(), version: stat.version })
+    }
+
     /// `1 'd' time version key`, numbers big-endian.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(DUE_PREFIX_BYTES + self.key.len());

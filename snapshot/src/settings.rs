@@ -19,6 +19,8 @@ use crate::{SnapshotOptions, merge_memory::MergeLimits};
 
 /// Means "never" where SlateDB requires an interval.
 const NO_POLL: Duration = Duration::from_secs(3600);
+/// The same for a writer, which stays open while its partition rests.
+const NO_POLL_AT_REST: Duration = Duration::from_secs(365 * 86_400);
 const WRITER_RETRIES_MAX: u32 = 8;
 const READER_RETRIES_MAX: u32 = 3;
 /// Size of an L0 table. A step of `snapshot.bytes` fits into one.
@@ -48,7 +50,7 @@ pub(crate) fn writer(options: &SnapshotOptions) -> Settings {
     Settings {
         wal_enabled: false,
         flush_interval: None,
-        manifest_poll_interval: NO_POLL,
+        manifest_poll_interval: NO_POLL_AT_REST,
         manifest_update_timeout: options.step_deadline,
         min_filter_keys: MIN_FILTER_KEYS,
         compression_codec: compression(options),

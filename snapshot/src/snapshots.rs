@@ -150,6 +150,7 @@ pub(crate) struct Shared {
     /// Stops the task that copies tables.
     copying: CancellationToken,
     pub(crate) tables: KnownTables,
+    pub(crate) log_heads: crate::log::Heads,
     pub(crate) chunk_bytes: Arc<std::sync::atomic::AtomicUsize>,
     /// Owns every background task: maintenance and the closing of dropped handles.
     pub(crate) tasks: TaskTracker,
@@ -212,6 +213,7 @@ impl Snapshots {
                 files: FileStores::default(),
                 copying: closing.child_token(),
                 tables: KnownTables::default(),
+                log_heads: crate::log::Heads::default(),
                 tasks: TaskTracker::new(),
                 closing,
                 compacting: Semaphore::new(1),

@@ -23,12 +23,14 @@ use slatedb::{
     config::{CheckpointOptions, CheckpointScope, CloseOptions},
 };
 use tako_types::{PartitionId, RecordStat, StoredKey, Version, limits::STORE_DEADLINE};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Checkpoint, Coverage, DueRow, Meta, SnapshotError, StepChanges, changes,
-    clock::{StoreClock, floor_millis},
+    Checkpoint, Coverage, DueRow, LogMark, Meta, SnapshotError, StepChanges, changes,
+    clock::{StoreClock, floor_micros, floor_millis},
     filter,
+    log::past::{PIN_EVERY, PIN_NAME, Replaced},
     maintain::{Maintenance, Rest},
     reader::due_rows,
     rows::{CHANGES_KEY, DUE_VALUE, META_KEY, RECORDS, encode_stat, listing_key},
@@ -84,6 +86,10 @@ pub struct StepInput {
     pub highest: Version,
     /// The keys for the feed. With `None`, the step deletes all change rows.
     pub changes: Option<StepChanges>,
+    /// The step's place in the log.
+    pub log: Option<LogMark>,
+    /// Time for which the state before this step is kept. It needs `log`.
+    pub history: Option<Duration>,
 }
 
 /// A committed step.
@@ -113,6 +119,8 @@ pub struct PartitionWriter {
     db: Option<Arc<Db>>,
     meta: Meta,
     changes: Option<changes::State>,
+    /// The time of the last checkpoint for the history, if all steps since have their entries.
+    pinned_at: Option<Instant>,
     failed: AtomicBool,
     caches_records: bool,
     maintenance: Maintenance,
@@ -150,6 +158,7 @@ impl PartitionWriter {
             db: Some(Arc::new(db)),
             meta: Meta::default(),
             changes: None,
+            pinned_at: None,
             failed: AtomicBool::new(false),
             caches_records,
             is_hurried,
@@ -203,8 +212,37 @@ impl PartitionWriter {
     /// [`SnapshotError::Invalid`] the outcome is unknown: drop this writer and open another.
     pub async fn step(&mut self, mut input: StepInput) -> Result<Committed, SnapshotError> {
         let changes = input.changes.take();
+        match input.history.zip(input.log.as_ref()) {
+            Some((history, mark)) => {
+                Box::pin(self.keep_history(history, mark, &input.rows)).await?
+            }
+            None => self.pinned_at = None,
+        }
         let batch = self.batch(input, false)?;
         self.commit(batch, changes).await
+    }
+
+    /// Writes the entry of the next step.
+    async fn keep_history(
+        &mut self,
+        history: Duration,
+        mark: &LogMark,
+        rows: &[StepRow],
+    ) -> Result<(), SnapshotError> {
+        let (db, mut checkpoint) = (self.db()?, None);
+        if 0 < self.meta.step.0 && self.pinned_at.is_none_or(|at| PIN_EVERY <= at.elapsed()) {
+            // The steps of the next hour need it too, and a restore takes time.
+            let (lifetime, name) = (Some(history + 2 * PIN_EVERY), Some(PIN_NAME.to_owned()));
+            let options = CheckpointOptions { lifetime, name, ..CheckpointOptions::default() };
+            let made = self
+                .read(async { Ok(db.create_checkpoint(CheckpointScope::Durable, &options).await?) })
+                .await?;
+            checkpoint = Some(Checkpoint { id: made.id.as_u128(), manifest: made.manifest_id });
+        }
+        let replaced = Replaced::new(self.meta.clone(), floor_micros(&db.manifest()), checkpoint);
+        self.shared.put_entry(Shared::entry(self.partition, &replaced, mark, rows)).await?;
+        self.pinned_at = checkpoint.map(|_| Instant::now()).or(self.pinned_at);
+        Ok(())
     }
 
     /// [`Self::step`] for keys that are not in this database yet. All records are plain puts, whatever their
@@ -363,7 +401,7 @@ impl PartitionWriter {
             let what = format!("a node id of {} bytes", node.as_str().len());
             return Err(SnapshotError::Invalid(what));
         }
-        let meta = self.meta.advanced(&input.coverage, highest);
+        let meta = Meta { log: input.log, ..self.meta.advanced(&input.coverage, highest) };
 
         let mut batch = WriteBatch::new();
         for due in &input.purge {

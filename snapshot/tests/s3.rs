@@ -330,6 +330,8 @@ async fn a_backup_is_made_verified_restored_by_copy_and_clone_and_deleted() {
             verify: true,
             cluster,
             configuration: None,
+            grace: std::time::Duration::ZERO,
+            past: None,
         };
         let (clock, observe) = (world.clock.clone(), &|_| {});
         let restored =

@@ -25,7 +25,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 pub use self::{records::RECORDS, scheduled::ScheduledBackups, steps::step_all};
 use crate::{
-    StoreError,
+    Nodes, StoreError,
     state::{Shared, Source},
 };
 
@@ -56,11 +56,11 @@ pub struct Schedule {
 }
 
 /// Makes backups without end.
-pub(crate) async fn run(schedule: Option<Schedule>, shared: Shared) {
+pub(crate) async fn run(schedule: Option<Schedule>, nodes: Nodes, shared: Shared) {
     let Some(Schedule { store, clock }) = schedule else {
         return std::future::pending().await;
     };
-    let mut keeper = Keeper { store, clock, due: BTreeMap::new() };
+    let mut keeper = Keeper { store, clock, nodes: Some(nodes), due: BTreeMap::new() };
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -80,6 +80,8 @@ pub(crate) async fn run(schedule: Option<Schedule>, shared: Shared) {
 struct Keeper {
     store: Arc<dyn BackupStore>,
     clock: Arc<dyn Clock>,
+    /// Takes the steps that bring the writes of the log into a backup.
+    nodes: Option<Nodes>,
     /// The next check of each rule, in microseconds since the Unix epoch.
     due: BTreeMap<Duration, u64>,
 }
@@ -131,6 +133,17 @@ impl Keeper {
             return Ok(due);
         }
         let name = name_of(rule.every, now);
+        let has_log = document.config.cluster.step_interval_of(document.cluster_id()).is_some();
+        if let Some(nodes) = self.nodes.as_ref().filter(|_| has_log && !document.is_asleep()) {
+            let partitions = step_all(nodes, document).await.len();
+            if 0 < partitions {
+                tracing::warn!(
+                    name,
+                    partitions,
+                    "some partitions took no step, so the backup has their last ones"
+                );
+            }
+        }
         self.store.create(&name, document).await?;
         tracing::info!(name, "backup made");
         made.push((now, name));

@@ -116,6 +116,8 @@ pub struct Coordinator {
     node_group: Option<Arc<dyn NodeGroup>>,
     /// Connections for watching the nodes, which no migration delays.
     nodes: Nodes,
+    /// Connections for the steps before a backup.
+    backup_nodes: Nodes,
 }
 
 impl Coordinator {
@@ -139,6 +141,7 @@ impl Coordinator {
                 read_at_rest(&options, &files, found.newest.as_ref(), text, config).await?;
             let (backups, more_routes) = (options.backups.clone(), options.more_routes.clone());
             let guard = options.guard.clone();
+            let backup_nodes = Nodes::new(options.network.clone(), &options.id);
             let (node_group, nodes) =
                 (options.node_group.clone(), Nodes::new(options.network.clone(), &options.id));
             let publisher = Publisher::start(options, files, &found, &text, &config).await?;
@@ -153,6 +156,7 @@ impl Coordinator {
                 guard,
                 node_group,
                 nodes,
+                backup_nodes,
             })
         })
     }
@@ -194,7 +198,8 @@ impl Coordinator {
             let router =
                 (self.guard)(http::router(self.publisher.shared()).merge(self.more_routes));
             let stop = CancellationToken::new();
-            let backups = backups::run(self.backups.take(), self.publisher.shared());
+            let backups =
+                backups::run(self.backups.take(), self.backup_nodes, self.publisher.shared());
             let observing = automatic::tasks::watch_nodes(self.nodes, self.publisher.shared());
             let scaling = automatic::tasks::follow_load(self.node_group, self.publisher.shared());
             let watching = async {

@@ -24,9 +24,9 @@ mod siblings;
 pub use error::{RecordError, RpcError, WireError};
 pub use message::{
     AuditAnswer, Brief, CallHead, ChangeOutcome, ChangedKeys, ChangesQuery, Condition, Edit,
-    FeedPosition, FeedProgress, GossipState, JournalScrub, ListedPartitions, Listing, ListingQuery,
-    MergedListing, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip, PartitionScrub,
-    PartitionStanding, PrepareOutcome, PutOutcome, Request, RequestClass, Response,
+    FeedPosition, FeedProgress, Flushed, GossipState, JournalScrub, ListedPartitions, Listing,
+    ListingQuery, MergedListing, Misfit, NodeState, OrphanOrder, OrphanReport, PartitionGossip,
+    PartitionScrub, PartitionStanding, PrepareOutcome, PutOutcome, Request, RequestClass, Response,
     SCRUB_TEXT_BYTES_MAX, ScrubOrder, ScrubReport, Standing, StatAnswer, StepAnnouncement,
     TailEntry, decode_hot_keys, encode_hot_keys,
 };

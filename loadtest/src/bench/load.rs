@@ -40,7 +40,7 @@ const PRELOAD_TRIES: u32 = 5;
 /// Wait before a failed connection is opened again; doubled after each failure.
 const RECONNECT_WAIT_MIN: Duration = Duration::from_millis(10);
 const RECONNECT_DOUBLINGS_MAX: u32 = 6;
-/// Time after the preload during which a listing may lack some of its keys. docs/guides/http.md promises one
+/// Time after the preload during which a listing may lack some of its keys. The releases 0.1.0 need one
 /// `snapshot.interval`, which is 10 s by default.
 const LISTED_AFTER: Duration = Duration::from_secs(15);
 

@@ -148,6 +148,12 @@ impl ReplicaClient {
         self.config.current().config.cluster.changes_of(self.cluster())
     }
 
+    /// The time between two steps; `None` while the log is off.
+    #[must_use]
+    pub fn step_interval(&self) -> Option<Duration> {
+        self.config.current().config.cluster.step_interval_of(self.cluster())
+    }
+
     /// True if `node` is this process and has a replica.
     #[must_use]
     pub fn is_local(&self, node: &NodeId) -> bool {

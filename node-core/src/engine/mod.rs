@@ -14,6 +14,7 @@ mod audit;
 mod cache;
 mod changes;
 mod conditional;
+mod flushed;
 mod hot;
 mod index;
 mod list;
@@ -173,6 +174,8 @@ pub struct Engine {
     /// rolled-back copy.
     trusted: AtomicBool,
     closed: AtomicBool,
+    /// See [`Engine::judge_room`].
+    is_crowded: AtomicBool,
     /// See [`Engine::came_back_empty_at`].
     came_back: Mutex<Option<Lsn>>,
 }
@@ -223,6 +226,7 @@ impl Engine {
             found,
             trusted: AtomicBool::new(false),
             closed: AtomicBool::new(false),
+            is_crowded: AtomicBool::new(false),
             came_back: Mutex::default(),
         };
         if let Some(micros) = engine.options.promise_ceiling_micros.checked_sub(1) {

@@ -17,7 +17,8 @@ use tako_types::{DigestMap, Incarnation, Kind, Lsn, NodeId, StepNumber, StoredKe
 use tokio::sync::Notify;
 
 use super::{
-    cache::RecordCache, hot::HotKeys, index::Index, promise::Promises, voting_state::VotingState,
+    cache::RecordCache, flushed::LogState, hot::HotKeys, index::Index, promise::Promises,
+    voting_state::VotingState,
 };
 
 /// One step of a partition's snapshot, as this node sees it; immutable.
@@ -73,6 +74,7 @@ pub(crate) struct Inner {
     /// Decides if this node's answers count as votes.
     pub(crate) voting_state: VotingState,
     pub(crate) hot: HotKeys,
+    pub(crate) log: LogState,
     /// The index had every record of each step after this one.
     pub(crate) all_seen_after: StepNumber,
     /// The last step after which acknowledged writes may have been lost.
@@ -163,6 +165,10 @@ impl Partition {
         }
         let follows = before.is_some_and(|(step, _)| step.0 == view.meta.step.0.wrapping_sub(1));
         let highest_before = before.map_or(Version::ZERO, |(_, highest)| highest);
+        if before.is_none() {
+            // This node may have missed writes, or an earlier process may have begun a step.
+            inner.log.first_base = inner.log.first_base.max(StepNumber(view.meta.step.0 + 1));
+        }
         inner.view = Some(view);
         inner.installs += 1;
         let known = match missed {

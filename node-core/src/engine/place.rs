@@ -54,7 +54,9 @@ impl Engine {
             }
         }
         for p in self.partitions().filter(|p| new.has(*p)) {
-            self.partition(p).lock().voting_state.follow((old, new), me, p);
+            let mut inner = self.partition(p).lock();
+            inner.voting_state.follow((old, new), me, p);
+            inner.log.is_moving = new.migration.is_some();
         }
     }
 

@@ -151,6 +151,7 @@ impl Engine {
                 .as_ref()
                 .map_or(inner.index.newest(), |view| view.meta.highest.max(inner.index.newest())),
             last_lsn: inner.index.last_lsn().unwrap_or_default(),
+            flushed: self.flushed_upto(&inner),
             uncovered: inner.index.len(),
             uncovered_bytes: inner.index.bytes(),
             step: inner.view.as_ref().map_or(StepNumber(0), |view| view.meta.step),
@@ -192,6 +193,8 @@ pub struct PartitionStatus {
     pub newest: Version,
     /// LSN of the newest uncovered entry; 0 if there is none.
     pub last_lsn: Lsn,
+    /// The log has the entries up to this LSN, and they need no step yet.
+    pub flushed: Lsn,
     /// Keys with an uncovered record.
     pub uncovered: usize,
     /// Bytes of those records.
@@ -200,4 +203,12 @@ pub struct PartitionStatus {
     pub step: StepNumber,
     /// True if no write is being appended to the journal.
     pub quiet: bool,
+}
+
+impl PartitionStatus {
+    /// True if entries wait for a flush or a step.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        0 < self.uncovered && self.flushed < self.last_lsn
+    }
 }

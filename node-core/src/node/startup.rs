@@ -65,6 +65,7 @@ impl Node {
     /// Opens views, detects lost state, refills, and starts serving. A shutdown drops this future.
     pub(super) async fn come_up(self: Arc<Self>, found: FoundAtStart, accept_loss: bool) {
         let engine = self.replica.engine().clone();
+        self.snapshotter.accept_loss(accept_loss);
         if found.unsure && !self.is_of_the_stores_cluster().await {
             return;
         }
@@ -151,7 +152,10 @@ impl Node {
             self.tasks.spawn(self.clone().follow_documents());
         }
         self.replica.set_state(NodeState::Serving);
+        self.snapshotter.accept_loss(false);
         self.spawn_snapshotter();
+        self.tasks
+            .spawn(self.background.clone().run_until_cancelled_owned(self.clone().estimate_bill()));
         let healing = self.healer.clone().run(self.background.clone());
         engine.snapshots().upkeep().spawn(&self.tasks, healing);
         let warming = self.background.clone().run_until_cancelled_owned(self.clone().keep_warm());
@@ -163,6 +167,10 @@ impl Node {
         upkeep.spawn_urgent(&self.tasks, self.snapshotter.clone().run());
         upkeep.spawn_urgent(&self.tasks, self.snapshotter.clone().hurry_when_needed());
         upkeep.spawn(&self.tasks, self.snapshotter.clone().count());
+        upkeep.spawn(
+            &self.tasks,
+            self.background.clone().run_until_cancelled_owned(self.snapshotter.clone().sweep()),
+        );
         let snapshotter = self.snapshotter.clone();
         upkeep.spawn(&self.tasks, async move { snapshotter.follow().await });
     }

@@ -60,7 +60,7 @@ impl Replica {
                     newest: status.newest,
                     last_lsn: status.last_lsn,
                     step: status.step,
-                    covered: status.uncovered == 0,
+                    covered: !status.is_waiting(),
                     snapshotter: false,
                     stepping: false,
                 }
@@ -80,6 +80,7 @@ impl Replica {
             http_port: 0,
             disk_fault: self.disk_fault(),
             store_fault: self.store_fault(),
+            bill_cents: self.bill_cents(),
             brief: None,
         }
     }

@@ -95,6 +95,7 @@ impl Replica {
                 uncovered: status.uncovered as u64,
                 recovered: self.engine.is_recovered(p),
                 voting: self.engine.is_voting(p),
+                has_log: view.is_some_and(|view| view.meta.open_log().is_some()),
                 coverage,
             });
         }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use smallvec::{SmallVec, smallvec};
-use tako_flatbuf::{Record, Request, Response, RpcError, merge};
-use tako_snapshot::Meta;
+use tako_flatbuf::{NodeState, Record, Request, Response, RpcError, merge};
+use tako_snapshot::{Coverage, Meta};
 use tako_types::{
     ErrorKind, Incarnation, KeyMap, Lsn, NodeId, PartitionId, StepNumber, StoredKey, Version,
     limits::CALL_DEADLINE,
@@ -29,6 +29,10 @@ pub(super) struct Pulled {
     pub(super) step: StepNumber,
     /// True if no write was in flight and the list is complete.
     pub(super) complete: bool,
+    /// True if the list reaches the tail's end, and the replica has lost nothing.
+    pub(super) is_whole: bool,
+    /// True if the replica needs no step.
+    pub(super) may_flush: bool,
     pub(super) entries: KeyMap<(Lsn, Version, u32)>,
 }
 
@@ -84,6 +88,11 @@ impl Gathered {
         })
     }
 
+    /// True if `records` has a record of each gathered key.
+    pub(super) fn is_within(&self, records: &KeyMap<Record>) -> bool {
+        self.newest.keys().all(|key| records.contains_key(key))
+    }
+
     /// Notes the fetched records, which the step will write.
     pub(super) fn fetched(&mut self, records: &KeyMap<Record>) {
         let shown = |record: &Record| (record.version(), record.crc());
@@ -112,14 +121,24 @@ impl Gathered {
 impl Snapshotter {
     /// Pulls the tail of every replica, from the end of its coverage in `base`.
     pub(super) async fn gather(&self, p: PartitionId, base: &Meta) -> Result<Gathered, StepError> {
+        Ok(self.gather_after(p, &base.coverage, false).await)
+    }
+
+    /// Pulls the tail of every replica after these positions.
+    pub(super) async fn gather_after(
+        &self,
+        p: PartitionId,
+        positions: &Coverage,
+        urgent: bool,
+    ) -> Gathered {
         let current = self.replica_client.config.current();
         // Failing nodes are skipped; their coverage does not change.
         let asked = current.placement(p).holders.iter().filter(|node| self.is_worth_asking(node));
         let mut asked: Vec<NodeId> = asked.cloned().collect();
         asked.extend(self.left_behind(p));
         let pulls = asked.into_iter().map(|node| async move {
-            let after = base.coverage.get(&node).copied().unwrap_or_default();
-            let pulled = self.pull(p, &node, after).await;
+            let after = positions.get(&node).copied().unwrap_or_default();
+            let pulled = self.pull(p, &node, after, urgent).await;
             (node, pulled)
         });
         let mut gathered = Gathered::default();
@@ -131,7 +150,7 @@ impl Snapshotter {
                 }
             }
         }
-        Ok(gathered)
+        gathered
     }
 
     /// True if no former holder of the partition has uncovered entries left.
@@ -153,7 +172,7 @@ impl Snapshotter {
             else {
                 continue;
             };
-            match self.pull(p, node, after).await {
+            match self.pull(p, node, after, false).await {
                 Ok(pulled) if pulled.complete && pulled.entries.is_empty() => {}
                 // Its folder is closed for this partition, which it has not held since.
                 Err(error)
@@ -182,6 +201,7 @@ impl Snapshotter {
         p: PartitionId,
         node: &NodeId,
         (incarnation, after): (Incarnation, Lsn),
+        urgent: bool,
     ) -> Result<Pulled, RpcError> {
         let mut pulled: Option<Pulled> = None;
         let (mut after, mut incarnation) = (after, incarnation);
@@ -192,10 +212,20 @@ impl Snapshotter {
                 incarnation,
                 puller: self.engine.node().clone(),
                 puller_incarnation: Incarnation(0),
+                urgent,
             };
             let answer = self.replica_client.call(node, CALL_DEADLINE, request).await?;
-            let Response::Tail { incarnation: folder, upto, step, covered, entries, more, .. } =
-                answer
+            let Response::Tail {
+                incarnation: folder,
+                upto,
+                step,
+                covered,
+                entries,
+                more,
+                state,
+                may_flush,
+                ..
+            } = answer
             else {
                 return Err(RpcError::unexpected_response());
             };
@@ -205,6 +235,8 @@ impl Snapshotter {
                 upto,
                 step,
                 complete: false,
+                is_whole: false,
+                may_flush: false,
                 entries: KeyMap::default(),
             });
             if page.incarnation != folder {
@@ -217,6 +249,8 @@ impl Snapshotter {
             page.upto = upto;
             page.step = page.step.min(step);
             page.complete = covered && !more;
+            page.is_whole = !more && matches!(state, NodeState::Serving | NodeState::Draining);
+            page.may_flush = may_flush;
             if !more || page.entries.len() >= PULLED_ENTRIES_MAX {
                 break;
             }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use tako_types::{
-    PartitionId, StepNumber,
+    Lsn, PartitionId, StepNumber,
     config::{Deployment, Phase, Published},
 };
 use tokio::time::{Instant, sleep};
@@ -31,15 +31,16 @@ impl Snapshotter {
     /// Runs until the shutdown.
     pub(crate) async fn hurry_when_needed(self: Arc<Self>) {
         let upkeep = self.snapshots.upkeep();
-        // For partitions with uncovered records: the step of the view, and since when both hold.
-        let mut waiting: BTreeMap<PartitionId, (StepNumber, Instant)> = BTreeMap::new();
+        // For partitions with waiting records: the step of the view and the last flush, and since when both hold.
+        let mut waiting: BTreeMap<PartitionId, ((StepNumber, Lsn), Instant)> = BTreeMap::new();
         let mut was_short = false;
         while self.shutdown.run_until_cancelled(sleep(EVERY)).await.is_some() {
             let current = self.replica_client.config.current();
             let wait = |p| {
                 let status = self.engine.partition_status(p);
-                let known = waiting.get(&p).copied().filter(|(step, _)| *step == status.step);
-                (0 < status.uncovered).then(|| (p, known.unwrap_or((status.step, Instant::now()))))
+                let stored = (status.step, status.flushed);
+                let known = waiting.get(&p).copied().filter(|(before, _)| *before == stored);
+                status.is_waiting().then(|| (p, known.unwrap_or((stored, Instant::now()))))
             };
             waiting = self.engine.held(&current).into_iter().filter_map(wait).collect();
             let late = late_after(&current);

@@ -8,13 +8,17 @@
 //! one takes over if no step came for three more intervals and no node is writing one. Two
 //! snapshotters at once only waste work, because the writer's fence lets only one commit.
 //!
+//! Between steps, flushes bring the writes to the store for less (`flush.rs`, `log.rs`).
+//!
 //! Invariant: the coverage of a node is exactly what this step pulled from it, or what an earlier
 //! step recorded.
 
 mod census;
+mod flush;
 mod follow;
 mod gather;
 mod hurry;
+mod log;
 mod plan;
 mod segments;
 mod size;
@@ -36,7 +40,7 @@ use tako_flatbuf::{Request, Response, StepAnnouncement};
 use tako_snapshot::{
     Committed, Meta, PartitionWriter, Rest, SnapshotError, Snapshots, StepChanges,
 };
-use tako_types::{ErrorKind, NodeId, PartitionId, StepNumber};
+use tako_types::{ErrorKind, KeyMap, NodeId, PartitionId, StepNumber};
 use tokio::{
     sync::{Mutex as AsyncMutex, Semaphore},
     time::{Instant, MissedTickBehavior, interval, sleep},
@@ -80,6 +84,16 @@ pub enum StepError {
         /// Error of the last replica asked.
         reason: String,
     },
+    /// The log is damaged, and too few journals can stand in for it.
+    #[error(
+        "partition {partition}: {damage}; put it back, bring the old disks back, or start a node with --accept-loss"
+    )]
+    Log {
+        /// The partition of the step.
+        partition: PartitionId,
+        /// The object, and what is wrong with it.
+        damage: String,
+    },
     /// The process ends. Its records are left to the next step, here or on another node.
     #[error("this node is shutting down")]
     Stopping,
@@ -92,6 +106,7 @@ impl StepError {
         match self {
             Self::Snapshot(error) => error.kind(),
             Self::Engine(error) => error.kind(),
+            Self::Log { .. } => ErrorKind::Corrupt,
             Self::Fetch { .. } | Self::Stopping => ErrorKind::Unavailable,
         }
     }
@@ -102,6 +117,8 @@ impl StepError {
 pub struct StepMetrics {
     /// Steps committed.
     pub steps: AtomicU64,
+    /// Objects written to the log.
+    pub flushes: AtomicU64,
     /// Steps that failed.
     pub failures: AtomicU64,
     /// Records written by steps.
@@ -116,6 +133,8 @@ struct Slot {
     /// Open from the first step here until an error occurs, or a step finds that another node took over.
     writer: AsyncMutex<Option<PartitionWriter>>,
     timing: Mutex<turn::Timing>,
+    /// Present if sections may follow the last step that this process wrote.
+    chain: Mutex<Option<flush::Chain>>,
     /// True while a step is written; gossip reports it to the other replicas.
     stepping: AtomicBool,
 }
@@ -140,6 +159,7 @@ pub struct Snapshotter {
     metrics: StepMetrics,
     size: StepSize,
     census: Census,
+    log: log::Log,
 }
 
 impl Snapshotter {
@@ -155,6 +175,7 @@ impl Snapshotter {
             replica_client,
             snapshots: engine.snapshots().clone(),
             size: StepSize::within(engine.budget().bytes()),
+            log: log::Log::new(engine.node(), engine.clock().next()),
             engine,
             slots: Mutex::new(HashMap::new()),
             at_once: Semaphore::new(AT_ONCE),
@@ -193,14 +214,15 @@ impl Snapshotter {
                 () = self.shutdown.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            let due: Vec<PartitionId> = self
-                .replica_client
-                .config
-                .current()
-                .partitions_of(self.engine.node())
-                .into_iter()
-                .filter(|p| self.may_step(*p) && (self.is_due(*p) || self.is_tidying_due(*p)))
-                .collect();
+            let current = self.replica_client.config.current();
+            let mut own = current.partitions_of(self.engine.node());
+            self.engine.judge_room(&own, current.config.cluster.journal.disk_bytes);
+            own.retain(|p| self.may_step(*p));
+            let (due, others): (Vec<_>, Vec<_>) = own.into_iter().partition(|p| self.is_due(*p));
+            let Some(mut due) = self.shutdown.run_until_cancelled(self.flush(due)).await else {
+                return;
+            };
+            due.extend(others.into_iter().filter(|p| self.is_tidying_due(*p)));
             let steps = stream::iter(due).for_each_concurrent(AT_ONCE, |p| {
                 let this = self.clone();
                 async move { this.step_in_time(p).await }
@@ -295,9 +317,9 @@ impl Snapshotter {
             None => {
                 // Opening a writer fences the present snapshotter. So a node first checks its own
                 // view, and opens none if there is nothing to do.
-                if self.gather(p, &self.base_view(p).await?).await?.is_empty()
-                    && (keep.is_some() || !self.has_changes(p).await?)
-                {
+                let base = self.base_view(p).await?;
+                let has_changes = keep.is_none() && self.has_changes(p).await?;
+                if !self.needs_step(&base, &self.gather(p, &base).await?, has_changes) {
                     slot.timing.lock().on_step();
                     return Ok(self.engine.step(p));
                 }
@@ -311,9 +333,8 @@ impl Snapshotter {
         };
         let base = writer.meta().clone();
         let mut gathered = self.gather(p, &base).await?;
-        // Releases without the feed would report its rows as damage.
-        let ends_feed = keep.is_none() && writer.has_changes();
-        if gathered.is_empty() && !ends_feed {
+        let is_needed = self.needs_step(&base, &gathered, keep.is_none() && writer.has_changes());
+        if !is_needed {
             slot.timing.lock().on_step();
             if self.engine.step(p) < base.step {
                 self.engine.open_latest(p).await?;
@@ -332,12 +353,18 @@ impl Snapshotter {
         let expected = self.engine.next_step(p, self.size.bytes_max());
         let mut share = budget.take(Stage::Upkeep, size::memory_bytes(expected)).await;
         let mut records = self.fetch_missing(p, &gathered).await?;
-        self.leave_out_torn_segments(p, &mut records).await?;
+        self.leave_out_torn_segments(p, &mut records, &KeyMap::default()).await?;
+        // Before the log's records are added, because they may be older than the entries of their keys.
+        let (coverage, is_whole) =
+            (plan::coverage(&base, &gathered, &records), gathered.is_within(&records));
+        self.merge_log(p, (&base, &gathered), &mut records).await?;
         gathered.fetched(&records);
         // Other replicas may have had more.
         let mut fetched = StepRecords::default();
         records.values().for_each(|record| fetched.add(record.bytes().len()));
-        budget.count(&mut share, size::memory_bytes(fetched));
+        let history = self.replica_client.config.current().config.cluster.history;
+        budget
+            .count(&mut share, size::memory_bytes(fetched) + history.map_or(0, |_| fetched.bytes));
         let due = self.due_rows(p, &gathered, &base, slot).await?;
         let grace = self.replica_client.config.current().config.cluster.tombstone_grace;
         let now = self.engine.clock().now_micros();
@@ -347,10 +374,12 @@ impl Snapshotter {
             lost_after: self.engine.lost_after(p),
             ..plan::changes(&gathered, &records)
         });
-        let mut input = plan::step_input(&base, &gathered, records, due, grace, now);
-        input.changes = changes;
-        let is_empty = gathered.is_empty() && input.purge.is_empty() && input.drop_due.is_empty();
-        if is_empty && !ends_feed && writer.at_rest() != Rest::Step {
+        let is_done = is_whole && due.purge.len() + due.dropped.len() < plan::DUE_ROWS_MAX / 2;
+        let mut input = plan::step_input(&base, coverage, records, due, grace, now);
+        (input.changes, input.log, input.history) =
+            (changes, self.mark(p, &gathered, is_done), history);
+        let is_empty = !is_needed && input.purge.is_empty() && input.drop_due.is_empty();
+        if is_empty && writer.at_rest() != Rest::Step {
             return Ok(self.engine.step(p));
         }
         slot.timing.lock().on_due_rows(&input.due);
@@ -363,6 +392,7 @@ impl Snapshotter {
         let bytes = input.rows.iter().map(|row| row.record.len()).sum();
         budget.begin_work(&mut share).await;
         let began = Instant::now();
+        self.engine.await_step(p, StepNumber(base.step.0 + 1));
         let committed = match writer.step(input).await {
             Ok(committed) => committed,
             Err(error) => {
@@ -373,6 +403,7 @@ impl Snapshotter {
             }
         };
         drop(share);
+        *slot.chain.lock() = flush::Chain::after(&committed.meta);
         self.size.on_step(began.elapsed());
         slot.timing.lock().on_step();
         self.metrics.steps.fetch_add(1, Ordering::Relaxed);
@@ -393,6 +424,14 @@ impl Snapshotter {
             Some(view) => Ok(view.meta.clone()),
             None => Ok(self.engine.open_latest(p).await?.meta.clone()),
         }
+    }
+
+    /// True if there are records to write, or traces of a feature that is off. Earlier releases cannot read those.
+    fn needs_step(&self, base: &Meta, gathered: &Gathered, has_old_changes: bool) -> bool {
+        !gathered.is_empty()
+            || log::may_have_more(base, gathered)
+            || has_old_changes
+            || (base.log.is_some() && !self.marks_steps())
     }
 
     /// True if this node's view has change rows.

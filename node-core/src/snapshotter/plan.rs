@@ -41,29 +41,9 @@ pub(super) fn sort_due(due: &mut Due, row: DueRow, stored: Option<Bytes>, gather
     }
 }
 
-/// Time after which a record may be purged; `None` if it never expires.
-///
-/// A version can be ahead of the clocks. Its record stays until they have passed it, because it hides lower ones.
-fn due_at(record: &Record, grace: Duration, now_micros: u64) -> Option<u64> {
-    let grace = u64::try_from(grace.as_micros()).unwrap_or(u64::MAX);
-    let from = match (record.kind(), record.head().expires_at_micros) {
-        (Kind::Tombstone, _) => now_micros,
-        (Kind::Value, 0) => return None,
-        (Kind::Value, expires) => now_micros.max(expires),
-    };
-    Some(from.max(record.version().micros).saturating_add(grace))
-}
-
-/// The step's batch. If `records` lacks some gathered entries, the coverage of their holders ends
+/// The coverage after a step. If `records` lacks some gathered entries, the coverage of their holders ends
 /// before the first missing one.
-pub(super) fn step_input(
-    base: &Meta,
-    gathered: &Gathered,
-    records: KeyMap<Record>,
-    due: Due,
-    grace: Duration,
-    now_micros: u64,
-) -> StepInput {
+pub(super) fn coverage(base: &Meta, gathered: &Gathered, records: &KeyMap<Record>) -> Coverage {
     let mut coverage = base.coverage.clone();
     for (node, pulled) in &gathered.pulled {
         let left_out = pulled
@@ -80,15 +60,25 @@ pub(super) fn step_input(
             held.1 = held.1.max(upto);
         }
     }
+    coverage
+}
+
+/// The step's batch.
+pub(super) fn step_input(
+    base: &Meta,
+    coverage: Coverage,
+    records: KeyMap<Record>,
+    due: Due,
+    grace: Duration,
+    now_micros: u64,
+) -> StepInput {
     let highest = records.values().map(Record::version).fold(base.highest, Version::max);
     let mut due_rows = Vec::new();
     let rows = records
         .into_values()
         .map(|record| {
             let key = record.key().as_bytes().clone();
-            if let Some(at_micros) = due_at(&record, grace, now_micros) {
-                due_rows.push(DueRow { at_micros, key: key.clone(), version: record.version() });
-            }
+            due_rows.extend(DueRow::of(&key, &record.stat(), grace, now_micros));
             StepRow {
                 key,
                 stat: record.stat(),

@@ -23,17 +23,20 @@ use super::{Snapshotter, StepError};
 const NEW_MICROS: u64 = 3_600_000_000;
 
 impl Snapshotter {
-    /// Removes an index or a head from `records` if one of its parts is neither there nor in the snapshot.
+    /// Removes an index or a head from `records` if one of its parts is neither there, nor in the snapshot, nor
+    /// among the `flushed` ones.
     pub(super) async fn leave_out_torn_segments(
         &self,
         p: PartitionId,
         records: &mut KeyMap<Record>,
+        flushed: &KeyMap<()>,
     ) -> Result<(), StepError> {
         // Indexes first, because a head must wait if its index waits.
-        self.leave_out_torn(p, records, |key, record, _| parts_of_index(key, record)).await?;
+        self.leave_out_torn(p, records, flushed, |key, record, _| parts_of_index(key, record))
+            .await?;
         // A list of points must wait if one of them does, and so on up to the head.
-        while self.leave_out_torn(p, records, parts_of_point).await? {}
-        self.leave_out_torn(p, records, parts_of_head).await.map(drop)
+        while self.leave_out_torn(p, records, flushed, parts_of_point).await? {}
+        self.leave_out_torn(p, records, flushed, parts_of_head).await.map(drop)
     }
 
     /// Returns `true` if it has removed a record.
@@ -41,6 +44,7 @@ impl Snapshotter {
         &self,
         p: PartitionId,
         records: &mut KeyMap<Record>,
+        flushed: &KeyMap<()>,
         parts_of: fn(&StoredKey, &Record, u64) -> Vec<(StoredKey, bool)>,
     ) -> Result<bool, StepError> {
         let now = self.replica_client.passed_micros(self.engine.clock().now_micros());
@@ -53,6 +57,7 @@ impl Snapshotter {
             for (part, names_others) in parts {
                 if records.contains_key(&part)
                     || late.contains_key(&part)
+                    || flushed.contains_key(&part)
                     || self.is_stored(p, &part).await?
                 {
                     continue;

@@ -112,7 +112,7 @@ pub fn rendezvous(p: PartitionId, replicas: &[NodeId]) -> Vec<&NodeId> {
 }
 
 impl Snapshotter {
-    /// True if this node should take a step of the partition now.
+    /// True if this node should flush the partition now, or take a step of it.
     pub(super) fn is_due(&self, p: PartitionId) -> bool {
         let current = self.replica_client.config.current();
         let status = self.engine.partition_status(p);
@@ -123,7 +123,7 @@ impl Snapshotter {
             timing.last_step_seen = newest_step;
             timing.on_step();
         }
-        if status.uncovered == 0 && !self.peers_hold_more(p) {
+        if !self.has_news(p) {
             timing.waiting_since = None;
             return false;
         }
@@ -149,6 +149,11 @@ impl Snapshotter {
             return waited >= patience + STEP_LASTS_MAX;
         }
         waited >= patience || (rank == 0 && full)
+    }
+
+    /// True if entries of this node or of another one wait for a flush or a step.
+    pub(super) fn has_news(&self, p: PartitionId) -> bool {
+        self.engine.partition_status(p).is_waiting() || self.peers_hold_more(p)
     }
 
     fn has_all_copies(&self, replicas: &[NodeId]) -> bool {

@@ -341,6 +341,7 @@ impl Peer {
             more: false,
             promised: Version::ZERO,
             lost_after: None,
+            may_flush: false,
         }
     }
 

@@ -5,6 +5,7 @@
 #![allow(dead_code, unreachable_pub, missing_docs, reason = "every test file uses its own part")]
 
 pub mod alone;
+pub mod logged;
 pub mod moving;
 
 use std::{
@@ -87,7 +88,7 @@ pub struct Cluster {
 /// A configuration with one bucket of `nodes` mirrored nodes, 4 partitions and frequent steps.
 pub fn one_bucket(nodes: usize) -> String {
     let mut text = String::from(
-        "partitions: 4\nsnapshot: {interval: 300ms}\nactive_deployment: d\ndeployments:\n  d:\n    \
+        "partitions: 4\nsnapshot: {interval: 300ms}\nstep_interval: 1s\nactive_deployment: d\ndeployments:\n  d:\n    \
          hash: {buckets_per_key: 1}\n    buckets:\n      b1:\n",
     );
     for n in 1..=nodes {
@@ -197,6 +198,15 @@ impl Cluster {
         cluster.disk = Arc::new(MemDisk::default());
         cluster.runtime_clock = Some(Arc::new(RuntimeClock::new()));
         cluster
+    }
+
+    pub fn clock_of_runtime(&self) -> Arc<RuntimeClock> {
+        self.runtime_clock.clone().expect("a cluster in the runtime's time")
+    }
+
+    /// Another cluster with the same clock.
+    pub fn sibling(&self, config: &str) -> Self {
+        Self { runtime_clock: self.runtime_clock.clone(), ..Self::in_runtime_time(config) }
     }
 
     pub async fn start_all(&mut self, nodes: &[&str]) {

@@ -25,7 +25,7 @@ pub const PARTITIONS: u16 = 4;
 /// configuration.
 pub fn deployments(interval: &str, of: &[(&str, &[&[usize]])], target: Option<&str>) -> String {
     let mut text = format!(
-        "epoch: 1\npartitions: {PARTITIONS}\nsnapshot: {{interval: {interval}}}\n\
+        "epoch: 1\npartitions: {PARTITIONS}\nsnapshot: {{interval: {interval}}}\nstep_interval: 1s\n\
          active_deployment: {}\n",
         of[0].0
     );
@@ -301,6 +301,7 @@ pub async fn tail_of(node: &Node, p: PartitionId) -> usize {
         incarnation: Incarnation(0),
         puller: NodeId::new("x"),
         puller_incarnation: Incarnation(0),
+        urgent: false,
     };
     match node.replica.handle(request).await {
         Ok(Response::Tail { entries, .. }) => entries.len(),

@@ -38,6 +38,12 @@ pub enum BackupError {
     /// The restored data differ from the source.
     #[error("{0}")]
     Differs(String),
+    /// The history does not reach back to a time.
+    #[error("the history reaches back only to {}", super::time::rfc3339(*earliest_micros))]
+    TooEarly {
+        /// The earliest time that it reaches, in microseconds since the Unix epoch.
+        earliest_micros: u64,
+    },
     /// A partition's snapshot cannot be read or written.
     #[error("partition {partition}: {source}")]
     Partition {
@@ -71,7 +77,7 @@ impl BackupError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Invalid(_) => ErrorKind::Invalid,
-            Self::NotFound(_) => ErrorKind::NotFound,
+            Self::NotFound(_) | Self::TooEarly { .. } => ErrorKind::NotFound,
             Self::Exists(_) => ErrorKind::Conflict,
             Self::TookTooLong { .. } => ErrorKind::Deadline,
             Self::Damaged { .. } | Self::Differs(_) => ErrorKind::Corrupt,

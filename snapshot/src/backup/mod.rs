@@ -22,6 +22,7 @@ mod create;
 mod document;
 mod error;
 mod name;
+mod past;
 mod ranges;
 mod restore;
 mod root;
@@ -40,10 +41,12 @@ pub use document::{Backup, Held, Origin};
 pub use error::BackupError;
 pub use name::BackupName;
 pub(crate) use name::CHECKPOINT;
+pub use past::PointInTime;
 pub use restore::{Method, RestoreOptions, Restored, restore};
 pub use time::{from_utc, utc};
 pub use verify::Verified;
 
+pub use crate::log::past::PastState;
 use crate::{MergeFn, SnapshotOptions, Snapshots, Store};
 
 /// Size of the block cache for a backup or restore. Blocks are read once, filters and indexes a few times.

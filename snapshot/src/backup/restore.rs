@@ -1,7 +1,7 @@
 //! Restores a whole cluster's data into a new root, with any number of partitions.
 //!
 //! ```text
-//! mark the root ─► hold the source ─► fill partitions ─► count both sides ─► commit ─► release the source
+//! mark the root ─► hold the source ─► fill partitions ─► count both sides ─► add the log ─► commit ─► release the source
 //! ```
 //! Invariants:
 //! - The source is only read, except for checkpoints. Those that hold it during the restore expire, and
@@ -23,8 +23,8 @@ use futures::{StreamExt, stream};
 use tako_types::{Clock, ClusterId, PartitionId, Version, limits::PARTITIONS_MAX};
 
 use super::{
-    AT_ONCE, Backup, BackupError, Backups, Count, Held, Observer, Origin, Progress, RecordFns,
-    create::Mark, ranges::sources_of, root,
+    AT_ONCE, Backup, BackupError, Backups, Count, Held, Observer, Origin, PastState, PointInTime,
+    Progress, RecordFns, create::Mark, ranges::sources_of, root,
 };
 use crate::{Coverage, DueRow, Store};
 
@@ -58,6 +58,10 @@ pub struct RestoreOptions {
     pub cluster: ClusterId,
     /// Number and content of the configuration document for the new root.
     pub configuration: Option<(u64, Bytes)>,
+    /// Restores this time instead of the newest state.
+    pub past: Option<PointInTime>,
+    /// The setting `tombstone_grace`, for the records of the log.
+    pub grace: Duration,
 }
 
 /// Result of a restore.
@@ -77,9 +81,11 @@ pub(super) struct RestoreWork<'a> {
     pub(super) into: Backups,
     /// The states of the source that are restored.
     pub(super) held: BTreeMap<PartitionId, Held>,
+    /// The records of the log on top of them.
+    pub(super) states: BTreeMap<PartitionId, PastState>,
 }
 
-/// Restores `backup` from the root of `from` into the root of `into`; without `backup`, the newest steps.
+/// Restores `backup` from the root of `from` into the root of `into`; without `backup`, the newest steps and the log.
 ///
 /// Limits/cost: a copy reads and writes all records, and reads them again to verify. A clone costs about ten
 /// requests per partition; to verify it, both sides are read. Memory is bounded by a few batches.
@@ -123,11 +129,11 @@ pub async fn restore(
             from.mark_all(mark, observe).await.map_err(|(error, _)| error)?.partitions
         }
     };
-    let work = RestoreWork { from, into, held };
+    let marked = held.iter().map(|(p, held)| (*p, held.checkpoint.id)).collect();
+    let mut work = RestoreWork { from, into, held, states: BTreeMap::new() };
     let outcome = work.fill_and_commit(source, backup, options, observe).await;
     if backup.is_none() {
-        let held = work.held.iter().map(|(p, held)| (*p, held.checkpoint.id)).collect();
-        from.unmark_all(held).await;
+        from.unmark_all(marked).await;
     }
     work.into.close().await;
     Ok(Restored { cluster: options.cluster, steps: work.held, counts: outcome? })
@@ -140,13 +146,30 @@ fn is_below(a: &Store, b: &Store) -> bool {
 
 impl RestoreWork<'_> {
     async fn fill_and_commit(
-        &self,
+        &mut self,
         source: ClusterId,
         backup: Option<&Backup>,
         options: &RestoreOptions,
         observe: Observer<'_>,
     ) -> Result<Option<BTreeMap<PartitionId, Count>>, BackupError> {
-        let counts = self.fill(options, observe).await?;
+        if backup.is_none() {
+            let newest = self.held.iter().map(|(p, held)| (*p, Some(*held))).collect();
+            let point = options.past.unwrap_or(PointInTime::NEWEST);
+            self.states = self.from.states_from(newest, point, observe).await?;
+            self.held =
+                self.states.iter().filter_map(|(p, state)| Some((*p, state.held()?))).collect();
+        }
+        let mut counts = self.fill(options, observe).await?;
+        let (of, mut grown) = (1 << options.partitions_log2, BTreeMap::new());
+        for (done, partition) in (1..=of).zip((0..).map(PartitionId)) {
+            if self.replay(partition, options.grace).await? {
+                grown.insert(partition, self.into.newest(partition).await?);
+                observe(Progress { doing: "adding the log", done, of });
+            }
+        }
+        if let Some(counts) = &mut counts {
+            counts.extend(without_damage(self.into.count(&grown, observe).await?)?);
+        }
         let origin = self.origin(source, backup).await?;
         let configuration = options.configuration.as_ref();
         root::commit(self.into.store(), options.cluster, &origin, configuration).await?;

@@ -20,6 +20,12 @@ pub fn from_utc(text: &str) -> Option<u64> {
     (utc(micros) == text).then_some(micros)
 }
 
+/// A time as people type it, rounded up to the second.
+pub(super) fn rfc3339(micros: u64) -> String {
+    let time = chrono::DateTime::from_timestamp(micros.div_ceil(1_000_000) as i64, 0);
+    time.unwrap_or_default().format("%Y-%m-%dT%H:%M:%SZ").to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

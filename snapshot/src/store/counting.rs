@@ -65,6 +65,13 @@ impl Counts {
         self.puts + self.lists
     }
 
+    /// The price of 30 days at the rate of these requests in `time`, at the prices of S3 Standard in us-east-1.
+    #[must_use]
+    pub fn dollars_a_month(&self, time: std::time::Duration) -> f64 {
+        let dollars = self.puts_and_lists() as f64 * 0.005e-3 + self.gets as f64 * 0.0004e-3;
+        dollars * 30.0 * 86_400.0 / time.as_secs_f64()
+    }
+
     /// All requests.
     #[must_use]
     pub fn requests(&self) -> u64 {

@@ -228,7 +228,8 @@ async fn after_many_steps_a_start_a_collection_and_a_take_over_ask_little() {
         let next = cold.writer(P).await.expect("a take-over");
         let cost = world.store.counts().since(&before);
         println!("take-over: {cost:?}");
-        assert!(cost.puts_and_lists() <= 6 && cost.gets <= 20, "{cost:?}");
+        // Without the feed, the search for its state reads the filter of each table.
+        assert!(cost.puts_and_lists() <= 6 && cost.gets <= 32, "{cost:?}");
         drop(next);
         cold.close().await;
         node.close().await;

@@ -117,6 +117,8 @@ impl Cluster {
             verify: true,
             cluster: id,
             configuration: Some((8, Bytes::from_static(b"document"))),
+            grace: std::time::Duration::ZERO,
+            past: None,
         };
         let clock = self.world.clock.clone();
         let into = into.clone();

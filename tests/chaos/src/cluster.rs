@@ -423,6 +423,7 @@ fn configuration(
          coordinators: {{c1: [{our_host}, {coordinator}]}}\n\
          partitions: {}\n\
          snapshot: {{interval: 2s}}\n\
+         step_interval: 8s\n\
          journal: {{memory: 1MiB, disk: 128MiB}}\n\
          cache: {{records: 1MiB, memory: 4MiB, disk: 0}}\n\
          tombstone_grace: {}ms\n\

@@ -67,6 +67,12 @@ pub struct SimArgs {
     /// Run no seeds, but print what an idle cluster of so many nodes costs each of them
     #[arg(long, value_name = "NODES", value_parser = clap::value_parser!(u16).range(3..=1024))]
     size: Option<u16>,
+    /// Run no seeds, but print the store requests of a default cluster at so many writes a second
+    #[arg(long, value_name = "RATE")]
+    bill: Option<u32>,
+    /// Simulated hours of `--bill`
+    #[arg(long, requires = "bill", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..))]
+    hours: u32,
     /// Print results as JSON lines
     #[arg(long)]
     json: bool,
@@ -97,6 +103,11 @@ pub enum SimError {
     Io(#[from] io::Error),
 }
 
+fn print_figures(figures: &impl serde::Serialize) -> Result<bool, SimError> {
+    writeln!(io::stdout(), "{}", serde_json::to_string_pretty(figures).map_err(io::Error::from)?)?;
+    Ok(true)
+}
+
 /// Executes the command. Returns `false` if a check found a violation. `child` is the program and
 /// subcommand that call this function again; each run starts it as a child process.
 ///
@@ -107,13 +118,10 @@ pub fn sim(args: &SimArgs, child: &[String]) -> Result<bool, SimError> {
         return alone(args);
     }
     if let Some(nodes) = args.size {
-        let costs = crate::size::measure(nodes.into()).map_err(SimError::Run)?;
-        writeln!(
-            io::stdout(),
-            "{}",
-            serde_json::to_string_pretty(&costs).map_err(io::Error::from)?
-        )?;
-        return Ok(true);
+        return print_figures(&crate::size::measure(nodes.into()).map_err(SimError::Run)?);
+    }
+    if let Some(rate) = args.bill {
+        return print_figures(&crate::bill::measure(rate, args.hours).map_err(SimError::Run)?);
     }
     match args.seed {
         Some(seed) if args.shrink => shrink(args, child, seed),

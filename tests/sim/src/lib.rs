@@ -11,6 +11,7 @@
 
 pub mod archive;
 pub mod bad_disk;
+pub mod bill;
 pub mod chance;
 pub mod client;
 pub mod client_ports;
@@ -26,6 +27,7 @@ pub mod elastic;
 pub mod entropy;
 pub mod epochs;
 pub mod http;
+pub mod last_writes;
 pub mod layout;
 pub mod lines;
 pub mod listings;

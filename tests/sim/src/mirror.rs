@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const LAST_REQUESTS_MAX: usize = 200;
 
 /// A client that asks any process.
-struct Asker {
+pub(crate) struct Asker {
     world: World,
     notes: Notes,
     chance: Chance,
@@ -29,7 +29,7 @@ struct Asker {
 }
 
 impl Asker {
-    fn new(world: &World, notes: &Notes, n: usize, chance: Chance) -> Self {
+    pub(crate) fn new(world: &World, notes: &Notes, n: usize, chance: Chance) -> Self {
         let http = HttpClient::new(world.network_of(&host(world.scenario(), n)));
         Self { world: world.clone(), notes: notes.clone(), chance, http }
     }
@@ -54,8 +54,18 @@ impl Asker {
         sleep(self.chance.time(Duration::ZERO, most)).await;
     }
 
+    /// Repeats a write, after pauses, until it is acknowledged.
+    pub(crate) async fn write(&mut self, method: &str, key: usize) {
+        loop {
+            self.pause(Duration::from_millis(600)).await;
+            if self.ask(method, &format!("/values/{PREFIX}{key}")).await.0 != 503 {
+                return;
+            }
+        }
+    }
+
     /// The version of each key.
-    async fn list(&mut self) -> Option<BTreeMap<String, String>> {
+    pub(crate) async fn list(&mut self) -> Option<BTreeMap<String, String>> {
         let (status, page) = self.ask("GET", &format!("/values/?prefix={PREFIX}")).await;
         (status == 200)
             .then(|| page["values"].as_array().into_iter().flatten().map(entry).collect())
@@ -76,12 +86,7 @@ pub async fn write(world: World, notes: Notes, n: usize, chance: Chance, until: 
             1 => ("PUT", asker.chance.below(next)),
             _ => ("PUT", next),
         };
-        loop {
-            asker.pause(Duration::from_millis(600)).await;
-            if asker.ask(method, &format!("/values/{PREFIX}{key}")).await.0 != 503 {
-                break;
-            }
-        }
+        asker.write(method, key).await;
         if until <= Instant::now() {
             return;
         }

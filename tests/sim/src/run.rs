@@ -21,6 +21,7 @@ use crate::{
     client::Client,
     drawn::drawn,
     dump, entropy,
+    last_writes::LastWrites,
     listings::{Lister, steady_keys},
     load,
     mirror::{self, Mirror},
@@ -298,7 +299,10 @@ async fn go(
     }
     siblings::held(world, notes).await?;
     let covered_at = world.micros();
+    let (at, last) = ((world, notes, others + 6), chance.part("last writes"));
+    let last = LastWrites::make(at, &mut bank, last, SETTLE_MAX).await?;
     world.rebuild(SETTLE_MAX).await?;
+    outcome.wrong.extend(last.check().await.err());
     let rebuilt = dump::dumps(world, &all).await?;
     siblings::held(world, notes).await?;
     for client in &mut bank {

@@ -19,6 +19,9 @@ use crate::{
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settings {
     snapshot_interval: Duration,
+    /// `None` turns the log off.
+    step_interval: Option<Duration>,
+    has_history: bool,
     tombstone_grace: Duration,
     snapshot_mib: u64,
     journal_memory_mib: u64,
@@ -101,6 +104,8 @@ impl Settings {
     pub fn of(scenario: &Scenario) -> Self {
         Self {
             snapshot_interval: scenario.snapshot_interval,
+            step_interval: Some(6 * scenario.snapshot_interval),
+            has_history: scenario.backups,
             tombstone_grace: scenario.tombstone_grace,
             snapshot_mib: 1,
             journal_memory_mib: 1,
@@ -118,6 +123,10 @@ impl Settings {
         let interval = *chance.pick(&[500, 1_000, 2_000, 5_000]);
         Self {
             snapshot_interval: Duration::from_millis(interval),
+            step_interval: chance
+                .pick(&[None, Some(6), Some(12), Some(30)])
+                .map(Duration::from_secs),
+            has_history: chance.below(2) == 0,
             tombstone_grace: if is_kept { scenario.tombstone_grace } else { drawn },
             snapshot_mib: *chance.pick(&[1, 2, 8]),
             journal_memory_mib: *chance.pick(&[1, 2, 8]),
@@ -176,6 +185,9 @@ impl Settings {
                 text.push_str("    consistency: available\n");
             }
         }
+        if scenario.has_defaults {
+            return text + "cache: {disk: 0}\n";
+        }
         if scenario.elastic.is_some() {
             text.push_str(&format!("auto_replace: {}s\n", REPLACE_AFTER.as_secs()));
         }
@@ -193,6 +205,13 @@ impl Settings {
         ));
         text.push_str(&format!("segment_history: {}s\n", WINDOW.as_secs()));
         text.push_str(&format!("changes: {}s\n", crate::mirror::KEPT.as_secs()));
+        text.push_str(&match self.step_interval {
+            Some(interval) => format!("step_interval: {}ms\n", interval.as_millis()),
+            None => "step_interval: off\n".to_owned(),
+        });
+        if self.has_history {
+            text.push_str("history: 1h\n");
+        }
         if scenario.backups {
             text.push_str("backups: [{every: 1m, keep: 2}]\n");
         }

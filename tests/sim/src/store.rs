@@ -21,7 +21,7 @@ use std::{
 use chrono::{DateTime, Utc};
 use object_store::{ObjectMeta, ObjectStore, memory::InMemory, path::Path};
 use parking_lot::Mutex;
-use tako_snapshot::Store;
+use tako_snapshot::{Counts, Store};
 use tako_types::Clock;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -59,9 +59,9 @@ struct StoreShared {
     state: Mutex<StoreState>,
 }
 
-/// The object store. Clones share it.
+/// The object store, and the views that processes have of it. Clones share both.
 #[derive(Debug, Clone)]
-pub struct SimStore(Arc<StoreShared>);
+pub struct SimStore(Arc<StoreShared>, Arc<Mutex<Vec<(String, Store)>>>);
 
 impl SimStore {
     /// Creates an empty store in a simulation that starts now.
@@ -77,20 +77,38 @@ impl SimStore {
             trace: 0,
         };
         let start = Instant::now();
-        Self(Arc::new(StoreShared {
-            memory: InMemory::new(),
-            clock: SimClock::new(start),
-            start,
-            chance: chance.part("store"),
-            counts: counts.clone(),
-            state: Mutex::new(state),
-        }))
+        Self(
+            Arc::new(StoreShared {
+                memory: InMemory::new(),
+                clock: SimClock::new(start),
+                start,
+                chance: chance.part("store"),
+                counts: counts.clone(),
+                state: Mutex::new(state),
+            }),
+            Arc::default(),
+        )
     }
 
     /// The store as one life of a process sees it.
     #[must_use]
     pub fn view(&self, process: &str, life: u64) -> Store {
-        Store::new(Arc::new(View::new(self.0.clone(), process, life)), Path::from(ROOT), false)
+        let view =
+            Store::new(Arc::new(View::new(self.0.clone(), process, life)), Path::from(ROOT), false);
+        self.1.lock().push((process.to_owned(), view.clone()));
+        view
+    }
+
+    /// The requests of all processes whose names begin with `prefix`.
+    #[must_use]
+    pub fn counts_of(&self, prefix: &str) -> Counts {
+        let mut sum = Counts::default();
+        for (_, view) in self.1.lock().iter().filter(|(process, _)| process.starts_with(prefix)) {
+            let counts = view.counts();
+            (sum.puts, sum.lists) = (sum.puts + counts.puts, sum.lists + counts.lists);
+            (sum.gets, sum.deletes) = (sum.gets + counts.gets, sum.deletes + counts.deletes);
+        }
+        sum
     }
 
     /// The store without faults, for checkers. Objects have simulated times here too.

@@ -300,6 +300,11 @@ impl World {
         nodes.chain((0..self.inner.scenario.proxies).map(|n| format!("p{}", n + 1))).collect()
     }
 
+    /// The object store.
+    pub(crate) fn store(&self) -> &SimStore {
+        &self.inner.store
+    }
+
     /// The network between all hosts.
     pub(crate) fn network(&self) -> &SimNetwork {
         &self.inner.network

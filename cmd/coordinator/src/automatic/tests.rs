@@ -59,6 +59,7 @@ fn standings(document: &Published, down: &BTreeSet<NodeId>) -> Standings {
         recovered: true,
         voting: true,
         coverage: Vec::new(),
+        has_log: false,
     };
     let standing = Standing {
         cluster: None,

@@ -101,6 +101,7 @@ mod tests {
             recovered,
             voting: recovered,
             coverage: Vec::new(),
+            has_log: false,
         };
         let state = if recovered { NodeState::Serving } else { NodeState::Recovering };
         let (incarnation, partitions) = (Incarnation(1), vec![row]);

@@ -78,7 +78,12 @@ impl World {
     /// A coordinator that starts with an existing store.
     fn over(store: Arc<Memory>, now: u64) -> Self {
         let clock = Arc::new(Hand(AtomicU64::new(now)));
-        let keeper = Keeper { store: store.clone(), clock: clock.clone(), due: BTreeMap::new() };
+        let keeper = Keeper {
+            store: store.clone(),
+            clock: clock.clone(),
+            due: BTreeMap::new(),
+            nodes: None,
+        };
         Self { store, clock, keeper }
     }
 

@@ -4,6 +4,7 @@
 //! - Writes need the other set only once enough of its nodes accept them.
 //! - Reads move only to nodes whose view covers every write that was complete before both sets were
 //!   written.
+//! - If a node of the old set is silent, that view has all that the log has too.
 //! - The old set is written until two conditions hold. Too few of its nodes use an older
 //!   configuration to answer a read by it, and enough nodes of the other set vote.
 //! - A deployment is dropped when all records of its nodes are covered by a step.
@@ -241,11 +242,16 @@ impl MigrationState<'_> {
             missing.check(&living, self.needed(&living, least), why_not);
             let noted: Vec<_> =
                 old.nodes.iter().filter_map(|node| Some((node, self.noted(node, p)?))).collect();
-            match self.covering_step(p, &noted) {
-                Some(step) => barrier[usize::from(p.0)] = step,
+            let after_log = if noted.len() < old.nodes.len() {
+                self.step_after_log(p)
+            } else {
+                Some(StepNumber(0))
+            };
+            match self.covering_step(p, &noted).zip(after_log) {
+                Some((covering, after_log)) => barrier[usize::from(p.0)] = covering.max(after_log),
                 None => {
                     let by: Vec<NodeId> = noted.iter().map(|(node, _)| (*node).clone()).collect();
-                    steps.insert(p, by);
+                    steps.insert(p, if by.is_empty() { new.nodes.clone() } else { by });
                     continue;
                 }
             }
@@ -261,6 +267,19 @@ impl MigrationState<'_> {
             return Next::Steps(steps);
         }
         self.go_on(Phase::ReadNew, migration, barrier)
+    }
+
+    /// The first known step after all those that sections of the log may follow.
+    fn step_after_log(&self, p: PartitionId) -> Option<StepNumber> {
+        let rows = self.standings.keys().filter_map(|node| Some(self.row(node, p)?.1));
+        let logged = rows.clone().filter(|row| row.has_log).map(|row| row.step).max();
+        // A node that has not opened the partition shows step 0, and must open a step that another one shows.
+        let later = rows
+            .clone()
+            .map(|row| row.step)
+            .filter(|step| logged < Some(*step) && 0 < step.0)
+            .min();
+        later.or(logged.is_none().then_some(StepNumber(0)))
     }
 
     /// The last entry that the node had written when it adopted the configuration in force.

@@ -413,6 +413,7 @@ impl Service for Node {
                 recovered: true,
                 voting: true,
                 coverage: Vec::new(),
+                has_log: false,
             };
             match request {
                 Request::Hello { .. } => Ok(hello),

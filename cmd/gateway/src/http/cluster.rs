@@ -141,8 +141,10 @@ fn node_status(
                 })
             })
             .collect();
-        let uncovered = held.iter().filter(|p| p["uncovered"] != 0).count();
-        status["uncovered_partitions"] = uncovered.into();
+        let own = current.partitions_of(&node.id).into_iter();
+        status["uncovered_partitions"] =
+            own.filter(|p| local.engine().partition_status(*p).is_waiting()).count().into();
+        status["bill_cents"] = local.bill_cents().into();
         status["held"] = held.into();
         status["state"] = state_text(local.state()).into();
         status["live"] = true.into();
@@ -155,6 +157,7 @@ fn node_status(
         status["incarnation"] = peer.incarnation.0.into();
         status["epoch"] = peer.epoch.number.into();
         status["heard_millis"] = u64::try_from(peer.heard.elapsed().as_millis()).ok().into();
+        status["bill_cents"] = peer.bill_cents.into();
         status["clock_offset_micros"] = peer.clock_offset_micros.into();
         let uncovered = peer.partitions.values().filter(|p| !p.covered).count();
         status["uncovered_partitions"] = uncovered.into();

@@ -371,7 +371,7 @@ fn steps(snapshotter: &Snapshotter, out: &mut Families) {
     let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     out.gauge(
         "tako_snapshot_age_seconds",
-        "Longest that a partition with uncovered records has seen no step.",
+        "Longest that records of a partition have waited for a flush or a step.",
         snapshotter.longest_wait().as_secs_f64(),
     );
     let stored = snapshotter.stored();
@@ -387,6 +387,11 @@ fn steps(snapshotter: &Snapshotter, out: &mut Families) {
     );
     let steps = snapshotter.metrics();
     out.counter("tako_steps_total", "Steps committed by this node.", load(&steps.steps));
+    out.counter(
+        "tako_flushes_total",
+        "Objects that this node wrote to the log.",
+        load(&steps.flushes),
+    );
     out.counter("tako_steps_failed_total", "Steps that failed.", load(&steps.failures));
     out.counter("tako_step_records_total", "Records written by steps.", load(&steps.records));
     out.counter(

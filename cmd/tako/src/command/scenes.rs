@@ -45,6 +45,7 @@ pub(super) fn standings(nodes: &[&str], uncovered: u64) -> Standings {
         recovered: true,
         voting: true,
         coverage: Vec::new(),
+        has_log: false,
     };
     let standing = Standing {
         cluster: Some(ClusterId(1)),

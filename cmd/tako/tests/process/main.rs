@@ -23,6 +23,7 @@ mod migrate;
 mod migration;
 mod old_systems;
 mod recipes;
+mod revert;
 mod s3;
 #[path = "../../../../snapshot/tests/s3_server/mod.rs"]
 #[allow(unreachable_pub, reason = "shared with another package's tests by path")]

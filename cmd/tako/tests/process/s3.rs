@@ -1,13 +1,17 @@
-//! A cluster with a real S3 server. Data that a step covers survives the loss of every process and every
+//! A cluster with a real S3 server. Data that is in the store survives the loss of every process and every
 //! disk.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Mutex,
+    time::{Duration, Instant},
+};
 
 use rustix::process::Signal;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     s3_server::S3Server,
-    support::{Cluster, json, lives, must_get, must_put, signal, wait_for},
+    support::{Cluster, http, json, lives, must_get, must_put, put, signal, wait_for},
 };
 
 /// A node that was silent for four seconds is not live. Thus the report of a live node is younger than this.
@@ -44,7 +48,61 @@ fn with_all_processes_killed_and_all_data_folders_deleted_everything_is_read_fro
     assert_eq!(must_get(cluster.nodes[1].0, "key/1").as_deref(), Some("after the disaster"));
 }
 
-/// Waits until every node has reported, after the last write, that steps cover all its data.
+#[test]
+fn all_disks_are_lost_under_load_and_the_log_has_all_but_the_last_writes() {
+    let Some(server) = S3Server::shared() else { return };
+    let mut cluster = Cluster::over_s3(3, server, "log");
+    cluster.start();
+    let (proxy, stop, ledger) = (cluster.proxy, CancellationToken::new(), Mutex::new(Vec::new()));
+    let flushes = || {
+        let of = |(port, _): &(u16, u16)| {
+            let text = String::from_utf8(http("GET", *port, "/metrics", b"").ok()?.1).ok()?;
+            text.lines()
+                .find_map(|line| line.strip_prefix("tako_flushes_total ")?.parse::<u64>().ok())
+        };
+        cluster.nodes.iter().map(|node| wait_for("metrics", || of(node))).collect::<Vec<_>>()
+    };
+    // Each node with partitions flushes once a second. So three more objects of each have all earlier writes.
+    let await_flushes = || {
+        let before = flushes();
+        let has_more = |(before, now): (&u64, u64)| now == 0 || before + 3 <= now;
+        wait_for("flushes", || {
+            let now = flushes();
+            (now != before && before.iter().zip(now).all(has_more)).then_some(())
+        });
+    };
+    let (safe, pids) = std::thread::scope(|scope| {
+        let _stops = stop.drop_guard_ref();
+        scope.spawn(|| {
+            for n in (0..).take_while(|_| !stop.is_cancelled()) {
+                let (key, is_kept) = (format!("key/{n}"), n % 5 != 0);
+                let path = format!("/values/{key}");
+                if put(proxy, &key, &key)
+                    && (is_kept || http("DELETE", proxy, &path, b"").is_ok_and(|it| it.0 == 204))
+                {
+                    ledger.lock().expect("no panic").push((key, is_kept));
+                }
+            }
+        });
+        await_flushes();
+        let safe = ledger.lock().expect("no panic").len();
+        await_flushes();
+        let pids = [vec![cluster.launcher()], cluster.pids()].concat();
+        pids.iter().for_each(|pid| signal(*pid, Signal::KILL));
+        (safe, pids)
+    });
+    cluster.ended();
+    wait_for("the end of all", || pids.iter().all(|pid| !lives(*pid)).then_some(()));
+    std::fs::remove_dir_all(cluster.var().join("data")).expect("deleted");
+
+    cluster.start();
+    assert!(0 < safe);
+    for (key, is_kept) in &ledger.into_inner().expect("no panic")[..safe] {
+        assert_eq!(must_get(cluster.proxy, key).as_ref(), is_kept.then_some(key), "{key}");
+    }
+}
+
+/// Waits until every node has reported, after the last write, that the store has all its data.
 fn must_be_covered(cluster: &Cluster) {
     let written = Instant::now();
     wait_for("steps that cover everything", || {

@@ -6,10 +6,10 @@ extern crate alloc;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_BODY: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_BODY: u8 = 42;
+pub const ENUM_MAX_BODY: u8 = 43;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_BODY: [Body; 43] = [
+pub const ENUM_VALUES_BODY: [Body; 44] = [
   Body::NONE,
   Body::HelloRequest,
   Body::HelloAnswer,
@@ -53,6 +53,7 @@ pub const ENUM_VALUES_BODY: [Body; 43] = [
   Body::HotKeysAnswer,
   Body::ChangesRequest,
   Body::ChangesAnswer,
+  Body::FlushedRequest,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -103,9 +104,10 @@ impl Body {
   pub const HotKeysAnswer: Self = Self(40);
   pub const ChangesRequest: Self = Self(41);
   pub const ChangesAnswer: Self = Self(42);
+  pub const FlushedRequest: Self = Self(43);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 42;
+  pub const ENUM_MAX: u8 = 43;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::HelloRequest,
@@ -150,6 +152,7 @@ impl Body {
     Self::HotKeysAnswer,
     Self::ChangesRequest,
     Self::ChangesAnswer,
+    Self::FlushedRequest,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -197,6 +200,7 @@ impl Body {
       Self::HotKeysAnswer => Some("HotKeysAnswer"),
       Self::ChangesRequest => Some("ChangesRequest"),
       Self::ChangesAnswer => Some("ChangesAnswer"),
+      Self::FlushedRequest => Some("FlushedRequest"),
       _ => None,
     }
   }
@@ -1924,6 +1928,7 @@ impl<'a> TailRequest<'a> {
   pub const VT_INCARNATION: ::flatbuffers::VOffsetT = 8;
   pub const VT_PULLER: ::flatbuffers::VOffsetT = 10;
   pub const VT_PULLER_INCARNATION: ::flatbuffers::VOffsetT = 12;
+  pub const VT_URGENT: ::flatbuffers::VOffsetT = 14;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1940,6 +1945,7 @@ impl<'a> TailRequest<'a> {
     builder.add_after(args.after);
     if let Some(x) = args.puller { builder.add_puller(x); }
     builder.add_partition(args.partition);
+    builder.add_urgent(args.urgent);
     builder.finish()
   }
 
@@ -1979,6 +1985,13 @@ impl<'a> TailRequest<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(TailRequest::VT_PULLER_INCARNATION, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn urgent(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(TailRequest::VT_URGENT, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for TailRequest<'_> {
@@ -1992,6 +2005,7 @@ impl ::flatbuffers::Verifiable for TailRequest<'_> {
      .visit_field::<u64>("incarnation", Self::VT_INCARNATION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("puller", Self::VT_PULLER, true)?
      .visit_field::<u64>("puller_incarnation", Self::VT_PULLER_INCARNATION, false)?
+     .visit_field::<bool>("urgent", Self::VT_URGENT, false)?
      .finish();
     Ok(())
   }
@@ -2002,6 +2016,7 @@ pub struct TailRequestArgs<'a> {
     pub incarnation: u64,
     pub puller: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub puller_incarnation: u64,
+    pub urgent: bool,
 }
 impl<'a> Default for TailRequestArgs<'a> {
   #[inline]
@@ -2012,6 +2027,7 @@ impl<'a> Default for TailRequestArgs<'a> {
       incarnation: 0,
       puller: None, // required field
       puller_incarnation: 0,
+      urgent: false,
     }
   }
 }
@@ -2042,6 +2058,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> TailRequestBuilder<'a, 'b, A>
     self.fbb_.push_slot::<u64>(TailRequest::VT_PULLER_INCARNATION, puller_incarnation, 0);
   }
   #[inline]
+  pub fn add_urgent(&mut self, urgent: bool) {
+    self.fbb_.push_slot::<bool>(TailRequest::VT_URGENT, urgent, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> TailRequestBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     TailRequestBuilder {
@@ -2065,6 +2085,7 @@ impl ::core::fmt::Debug for TailRequest<'_> {
       ds.field("incarnation", &self.incarnation());
       ds.field("puller", &self.puller());
       ds.field("puller_incarnation", &self.puller_incarnation());
+      ds.field("urgent", &self.urgent());
       ds.finish()
   }
 }
@@ -2097,6 +2118,7 @@ impl<'a> TailAnswer<'a> {
   pub const VT_CRCS: ::flatbuffers::VOffsetT = 24;
   pub const VT_PROMISED: ::flatbuffers::VOffsetT = 26;
   pub const VT_LOST_IN: ::flatbuffers::VOffsetT = 28;
+  pub const VT_MAY_FLUSH: ::flatbuffers::VOffsetT = 30;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2118,6 +2140,7 @@ impl<'a> TailAnswer<'a> {
     if let Some(x) = args.micros { builder.add_micros(x); }
     if let Some(x) = args.keys { builder.add_keys(x); }
     if let Some(x) = args.lsns { builder.add_lsns(x); }
+    builder.add_may_flush(args.may_flush);
     builder.add_more(args.more);
     builder.add_state(args.state);
     builder.add_covered(args.covered);
@@ -2216,6 +2239,13 @@ impl<'a> TailAnswer<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(TailAnswer::VT_LOST_IN, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn may_flush(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(TailAnswer::VT_MAY_FLUSH, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for TailAnswer<'_> {
@@ -2237,6 +2267,7 @@ impl ::flatbuffers::Verifiable for TailAnswer<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("crcs", Self::VT_CRCS, true)?
      .visit_field::<VersionPair>("promised", Self::VT_PROMISED, false)?
      .visit_field::<u64>("lost_in", Self::VT_LOST_IN, false)?
+     .visit_field::<bool>("may_flush", Self::VT_MAY_FLUSH, false)?
      .finish();
     Ok(())
   }
@@ -2255,6 +2286,7 @@ pub struct TailAnswerArgs<'a> {
     pub crcs: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
     pub promised: Option<&'a VersionPair>,
     pub lost_in: u64,
+    pub may_flush: bool,
 }
 impl<'a> Default for TailAnswerArgs<'a> {
   #[inline]
@@ -2273,6 +2305,7 @@ impl<'a> Default for TailAnswerArgs<'a> {
       crcs: None, // required field
       promised: None,
       lost_in: 0,
+      may_flush: false,
     }
   }
 }
@@ -2335,6 +2368,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> TailAnswerBuilder<'a, 'b, A> 
     self.fbb_.push_slot::<u64>(TailAnswer::VT_LOST_IN, lost_in, 0);
   }
   #[inline]
+  pub fn add_may_flush(&mut self, may_flush: bool) {
+    self.fbb_.push_slot::<bool>(TailAnswer::VT_MAY_FLUSH, may_flush, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> TailAnswerBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     TailAnswerBuilder {
@@ -2370,6 +2407,7 @@ impl ::core::fmt::Debug for TailAnswer<'_> {
       ds.field("crcs", &self.crcs());
       ds.field("promised", &self.promised());
       ds.field("lost_in", &self.lost_in());
+      ds.field("may_flush", &self.may_flush());
       ds.finish()
   }
 }
@@ -2637,6 +2675,7 @@ impl<'a> GossipMessage<'a> {
   pub const VT_STORE_FAULT: ::flatbuffers::VOffsetT = 40;
   pub const VT_UNREACHED: ::flatbuffers::VOffsetT = 42;
   pub const VT_KNOWN_DIGEST: ::flatbuffers::VOffsetT = 44;
+  pub const VT_BILL_CENTS: ::flatbuffers::VOffsetT = 46;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2652,6 +2691,7 @@ impl<'a> GossipMessage<'a> {
     builder.add_epoch_number(args.epoch_number);
     builder.add_clock_micros(args.clock_micros);
     builder.add_incarnation(args.incarnation);
+    builder.add_bill_cents(args.bill_cents);
     if let Some(x) = args.unreached { builder.add_unreached(x); }
     if let Some(x) = args.store_fault { builder.add_store_fault(x); }
     if let Some(x) = args.disk_fault { builder.add_disk_fault(x); }
@@ -2820,6 +2860,13 @@ impl<'a> GossipMessage<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(GossipMessage::VT_KNOWN_DIGEST, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn bill_cents(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(GossipMessage::VT_BILL_CENTS, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for GossipMessage<'_> {
@@ -2849,6 +2896,7 @@ impl ::flatbuffers::Verifiable for GossipMessage<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("store_fault", Self::VT_STORE_FAULT, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<&'_ str>>>>("unreached", Self::VT_UNREACHED, false)?
      .visit_field::<u64>("known_digest", Self::VT_KNOWN_DIGEST, false)?
+     .visit_field::<u32>("bill_cents", Self::VT_BILL_CENTS, false)?
      .finish();
     Ok(())
   }
@@ -2875,6 +2923,7 @@ pub struct GossipMessageArgs<'a> {
     pub store_fault: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub unreached: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>,
     pub known_digest: u64,
+    pub bill_cents: u32,
 }
 impl<'a> Default for GossipMessageArgs<'a> {
   #[inline]
@@ -2901,6 +2950,7 @@ impl<'a> Default for GossipMessageArgs<'a> {
       store_fault: None,
       unreached: None,
       known_digest: 0,
+      bill_cents: 0,
     }
   }
 }
@@ -2995,6 +3045,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> GossipMessageBuilder<'a, 'b, 
     self.fbb_.push_slot::<u64>(GossipMessage::VT_KNOWN_DIGEST, known_digest, 0);
   }
   #[inline]
+  pub fn add_bill_cents(&mut self, bill_cents: u32) {
+    self.fbb_.push_slot::<u32>(GossipMessage::VT_BILL_CENTS, bill_cents, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> GossipMessageBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     GossipMessageBuilder {
@@ -3042,6 +3096,7 @@ impl ::core::fmt::Debug for GossipMessage<'_> {
       ds.field("store_fault", &self.store_fault());
       ds.field("unreached", &self.unreached());
       ds.field("known_digest", &self.known_digest());
+      ds.field("bill_cents", &self.bill_cents());
       ds.finish()
   }
 }
@@ -7673,6 +7728,174 @@ impl ::core::fmt::Debug for SegmentAnswer<'_> {
       ds.finish()
   }
 }
+pub enum FlushedRequestOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct FlushedRequest<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for FlushedRequest<'a> {
+  type Inner = FlushedRequest<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> FlushedRequest<'a> {
+  pub const VT_INCARNATION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_PARTITIONS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_STEPS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_LSNS: ::flatbuffers::VOffsetT = 10;
+  pub const VT_DUE_MS: ::flatbuffers::VOffsetT = 12;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    FlushedRequest { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args FlushedRequestArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<FlushedRequest<'bldr>> {
+    let mut builder = FlushedRequestBuilder::new(_fbb);
+    builder.add_incarnation(args.incarnation);
+    if let Some(x) = args.due_ms { builder.add_due_ms(x); }
+    if let Some(x) = args.lsns { builder.add_lsns(x); }
+    if let Some(x) = args.steps { builder.add_steps(x); }
+    if let Some(x) = args.partitions { builder.add_partitions(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn incarnation(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(FlushedRequest::VT_INCARNATION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn partitions(&self) -> ::flatbuffers::Vector<'a, u16> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u16>>>(FlushedRequest::VT_PARTITIONS, None).unwrap()}
+  }
+  #[inline]
+  pub fn steps(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(FlushedRequest::VT_STEPS, None).unwrap()}
+  }
+  #[inline]
+  pub fn lsns(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(FlushedRequest::VT_LSNS, None).unwrap()}
+  }
+  #[inline]
+  pub fn due_ms(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(FlushedRequest::VT_DUE_MS, None).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for FlushedRequest<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("incarnation", Self::VT_INCARNATION, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u16>>>("partitions", Self::VT_PARTITIONS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("steps", Self::VT_STEPS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("lsns", Self::VT_LSNS, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("due_ms", Self::VT_DUE_MS, true)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct FlushedRequestArgs<'a> {
+    pub incarnation: u64,
+    pub partitions: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u16>>>,
+    pub steps: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub lsns: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub due_ms: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+}
+impl<'a> Default for FlushedRequestArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    FlushedRequestArgs {
+      incarnation: 0,
+      partitions: None, // required field
+      steps: None, // required field
+      lsns: None, // required field
+      due_ms: None, // required field
+    }
+  }
+}
+
+pub struct FlushedRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> FlushedRequestBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_incarnation(&mut self, incarnation: u64) {
+    self.fbb_.push_slot::<u64>(FlushedRequest::VT_INCARNATION, incarnation, 0);
+  }
+  #[inline]
+  pub fn add_partitions(&mut self, partitions: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u16>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FlushedRequest::VT_PARTITIONS, partitions);
+  }
+  #[inline]
+  pub fn add_steps(&mut self, steps: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FlushedRequest::VT_STEPS, steps);
+  }
+  #[inline]
+  pub fn add_lsns(&mut self, lsns: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FlushedRequest::VT_LSNS, lsns);
+  }
+  #[inline]
+  pub fn add_due_ms(&mut self, due_ms: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(FlushedRequest::VT_DUE_MS, due_ms);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> FlushedRequestBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    FlushedRequestBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<FlushedRequest<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, FlushedRequest::VT_PARTITIONS,"partitions");
+    self.fbb_.required(o, FlushedRequest::VT_STEPS,"steps");
+    self.fbb_.required(o, FlushedRequest::VT_LSNS,"lsns");
+    self.fbb_.required(o, FlushedRequest::VT_DUE_MS,"due_ms");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for FlushedRequest<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("FlushedRequest");
+      ds.field("incarnation", &self.incarnation());
+      ds.field("partitions", &self.partitions());
+      ds.field("steps", &self.steps());
+      ds.field("lsns", &self.lsns());
+      ds.field("due_ms", &self.due_ms());
+      ds.finish()
+  }
+}
 pub enum HotKeysAnswerOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -8494,6 +8717,21 @@ impl<'a> Head<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_flushed_request(&self) -> Option<FlushedRequest<'a>> {
+    if self.body_type() == Body::FlushedRequest {
+      self.body().map(|t| {
+       // Safety:
+       // Created from a valid Table for this object
+       // Which contains a valid union in this slot
+       unsafe { FlushedRequest::init_from_table(t) }
+     })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Head<'_> {
@@ -8551,6 +8789,7 @@ impl ::flatbuffers::Verifiable for Head<'_> {
           Body::HotKeysAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<HotKeysAnswer>>("Body::HotKeysAnswer", pos),
           Body::ChangesRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ChangesRequest>>("Body::ChangesRequest", pos),
           Body::ChangesAnswer => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ChangesAnswer>>("Body::ChangesAnswer", pos),
+          Body::FlushedRequest => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<FlushedRequest>>("Body::FlushedRequest", pos),
           _ => Ok(()),
         }
      })?
@@ -8929,6 +9168,13 @@ impl ::core::fmt::Debug for Head<'_> {
         },
         Body::ChangesAnswer => {
           if let Some(x) = self.body_as_changes_answer() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Body::FlushedRequest => {
+          if let Some(x) = self.body_as_flushed_request() {
             ds.field("body", &x)
           } else {
             ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")

@@ -10,8 +10,9 @@ use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, VerifierOptions, WIPOffset}
 use tako_types::limits::{FRAME_HEAD_BYTES_MAX, TAIL_ENTRIES_MAX};
 
 use super::{
-    CallHead, ChangeOutcome, PrepareOutcome, Request, Response, changes, conditional, gossip,
-    hello, hot, listing, read, scrub, segment, standing, step, tail, tail::TailFields, write,
+    CallHead, ChangeOutcome, PrepareOutcome, Request, Response, changes, conditional, flushed,
+    gossip, hello, hot, listing, read, scrub, segment, standing, step, tail, tail::TailFields,
+    write,
 };
 use crate::{
     Record,
@@ -193,9 +194,12 @@ fn write_request(builder: &mut FlatBufferBuilder<'_>, request: &Request) -> Body
         Request::Stat { partition, keys, merged } => {
             (Body::StatRequest, read::write_stat_request(builder, *partition, keys, *merged))
         }
-        Request::Tail { partition, after, incarnation, puller, puller_incarnation } => {
+        Request::Tail { partition, after, incarnation, puller, puller_incarnation, urgent } => {
             let (from, to) = ((*after, *incarnation), (puller, *puller_incarnation));
-            (Body::TailRequest, tail::write_request(builder, *partition, from, to))
+            (Body::TailRequest, tail::write_request(builder, *partition, from, to, *urgent))
+        }
+        Request::Flushed { incarnation, all } => {
+            (Body::FlushedRequest, flushed::write_request(builder, *incarnation, all))
         }
         Request::Fetch { partition, keys } => {
             (Body::FetchRequest, tail::write_fetch_request(builder, *partition, keys))
@@ -288,6 +292,8 @@ fn read_request(
         listing::read_request(whole, table)
     } else if let Some(table) = head.body_as_changes_request() {
         changes::read_request(whole, table)
+    } else if let Some(table) = head.body_as_flushed_request() {
+        flushed::read_request(table)
     } else {
         Err(WireError::Body { found: head.body_type().0 })
     }
@@ -327,6 +333,7 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
             more,
             promised,
             lost_after,
+            may_flush,
         } => {
             let fields = TailFields {
                 incarnation: *incarnation,
@@ -337,6 +344,7 @@ fn write_response(builder: &mut FlatBufferBuilder<'_>, response: &Response) -> B
                 more: *more,
                 promised: *promised,
                 lost_after: *lost_after,
+                may_flush: *may_flush,
             };
             (Body::TailAnswer, tail::write_answer(builder, &fields, entries))
         }

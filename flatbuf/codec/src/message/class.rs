@@ -45,6 +45,8 @@ impl Request {
             | Self::Gossip(_)
             | Self::Configuration { .. }
             | Self::Health
+            | Self::Flushed { .. }
+            | Self::Tail { urgent: true, .. }
             | Self::Standing { .. } => RequestClass::Control,
             Self::Tail { .. }
             | Self::Fetch { .. }

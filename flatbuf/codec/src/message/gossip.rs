@@ -66,6 +66,7 @@ pub(super) fn write(builder: &mut Builder<'_>, state: &GossipState) -> WIPOffset
         http_port: state.http_port,
         disk_fault: write_fault(builder, state.disk_fault.as_deref()),
         store_fault: write_fault(builder, state.store_fault.as_deref()),
+        bill_cents: state.bill_cents.map_or(0, |cents| cents.saturating_add(1)),
         unreached,
         known_digest: state.brief.as_ref().map_or(0, |brief| brief.known_digest),
     };
@@ -88,6 +89,7 @@ pub(super) fn read(table: GossipMessage<'_>) -> Result<GossipState, WireError> {
         http_port: table.http_port(),
         disk_fault: read_fault(table.disk_fault()),
         store_fault: read_fault(table.store_fault()),
+        bill_cents: table.bill_cents().checked_sub(1),
         brief: read_brief(table)?,
     })
 }
@@ -155,6 +157,7 @@ impl GossipState {
             disk_fault: None,
             store_fault: None,
             brief: Some(Brief::default()),
+            bill_cents: None,
         }
     }
 }

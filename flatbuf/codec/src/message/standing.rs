@@ -24,6 +24,7 @@ const MARK_HOLDER: u8 = 1;
 const MARK_NOTED: u8 = 2;
 const MARK_RECOVERED: u8 = 4;
 const MARK_VOTING: u8 = 8;
+const MARK_LOG: u8 = 16;
 
 pub(super) fn write_request(
     builder: &mut Builder<'_>,
@@ -100,6 +101,7 @@ fn marks(row: &PartitionStanding) -> u8 {
         + u8::from(row.adopted_lsn.is_some()) * MARK_NOTED
         + u8::from(row.recovered) * MARK_RECOVERED
         + u8::from(row.voting) * MARK_VOTING
+        + u8::from(row.has_log) * MARK_LOG
 }
 
 pub(super) fn read_answer(table: StandingAnswer<'_>) -> Result<Response, WireError> {
@@ -143,6 +145,7 @@ pub(super) fn read_answer(table: StandingAnswer<'_>) -> Result<Response, WireErr
             uncovered: uncovered.get(row),
             recovered: marked(MARK_RECOVERED),
             voting: marked(MARK_VOTING),
+            has_log: marked(MARK_LOG),
             coverage,
         });
     }

@@ -27,6 +27,7 @@ pub(super) fn write_request(
     partition: PartitionId,
     (after, incarnation): (Lsn, Incarnation),
     (puller, puller_incarnation): (&NodeId, Incarnation),
+    urgent: bool,
 ) -> WIPOffset<UnionWIPOffset> {
     let puller = Some(builder.create_string(puller.as_str()));
     let args = TailRequestArgs {
@@ -35,6 +36,7 @@ pub(super) fn write_request(
         incarnation: incarnation.0,
         puller,
         puller_incarnation: puller_incarnation.0,
+        urgent,
     };
     TailRequest::create(builder, &args).as_union_value()
 }
@@ -46,6 +48,7 @@ pub(super) fn read_request(table: TailRequest<'_>) -> Result<Request, WireError>
         incarnation: Incarnation(table.incarnation()),
         puller: read_node(table.puller())?,
         puller_incarnation: Incarnation(table.puller_incarnation()),
+        urgent: table.urgent(),
     })
 }
 
@@ -59,6 +62,7 @@ pub(super) struct TailFields {
     pub(super) more: bool,
     pub(super) promised: Version,
     pub(super) lost_after: Option<StepNumber>,
+    pub(super) may_flush: bool,
 }
 
 pub(super) fn write_answer(
@@ -86,6 +90,7 @@ pub(super) fn write_answer(
         crcs,
         promised: (fields.promised != Version::ZERO).then_some(&promised),
         lost_in: fields.lost_after.map_or(0, |step| step.0 + 1),
+        may_flush: fields.may_flush,
     };
     TailAnswer::create(builder, &args).as_union_value()
 }
@@ -109,6 +114,7 @@ pub(super) fn read_answer(whole: &Bytes, table: TailAnswer<'_>) -> Result<Respon
         more: table.more(),
         promised: read_version(table.promised()),
         lost_after: table.lost_in().checked_sub(1).map(StepNumber),
+        may_flush: table.may_flush(),
     })
 }
 

@@ -49,6 +49,7 @@ fn gossip() -> GossipState {
         disk_fault: None,
         store_fault: None,
         brief: None,
+        bill_cents: None,
     }
 }
 
@@ -194,6 +195,7 @@ fn requests() -> Vec<(&'static str, Request)> {
                 incarnation: Incarnation(2),
                 puller: node,
                 puller_incarnation: Incarnation(3),
+                urgent: false,
             },
         ),
         ("fetch", Request::Fetch { partition, keys }),
@@ -234,6 +236,18 @@ fn requests() -> Vec<(&'static str, Request)> {
                 partition,
                 call: Bytes::from_static(b"{}"),
                 body: Bytes::from_static(b"SELECT 1"),
+            },
+        ),
+        (
+            "flushed",
+            Request::Flushed {
+                incarnation: Incarnation(1),
+                all: vec![crate::Flushed {
+                    partition,
+                    step: StepNumber(2),
+                    upto: Lsn(3),
+                    due_in: std::time::Duration::from_secs(4),
+                }],
             },
         ),
         ("list-all", Request::List { partition, query: listed(b"", None) }),
@@ -340,6 +354,7 @@ fn standing() -> Standing {
             .iter()
             .map(|(node, inc, lsn)| (NodeId::new(node), Incarnation(*inc), Lsn(*lsn)))
             .collect(),
+        has_log: false,
     };
     Standing {
         cluster: Some(ClusterId(1 << 100 | 3)),
@@ -387,6 +402,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
         entries: vec![entry(8, "a"), entry(9, "bb")],
         more: true,
         promised,
+        may_flush: false,
     };
     let some = StatAnswer { version: Some(version), crc: 7 };
     vec![
@@ -534,7 +550,7 @@ fn every_request_reads_back_and_its_bytes_are_fixed() {
     }
 }
 
-/// The first release closes a connection at an unknown request, and with it the calls of clients. SQL and the feed are
+/// The first release closes a connection at an unknown request, and with it the calls of clients. SQL, feed and log are
 /// used only after an upgrade; nodes send all other requests by themselves.
 #[test]
 fn the_first_release_knows_every_request_except_those_on_segments() {
@@ -544,7 +560,8 @@ fn the_first_release_knows_every_request_except_those_on_segments() {
         let body = root_as_head(&frame.head).expect("a head").body_type();
         assert!(
             body <= Body::ListAnswer
-                || [Body::SegmentRequest, Body::ChangesRequest].contains(&body),
+                || [Body::SegmentRequest, Body::ChangesRequest, Body::FlushedRequest]
+                    .contains(&body),
             "{name}: {body:?}"
         );
     }

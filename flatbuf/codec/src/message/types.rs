@@ -6,7 +6,7 @@ use tako_types::{
     Version,
 };
 
-use super::{ChangedKeys, ChangesQuery, ListedPartitions, MergedListing};
+use super::{ChangedKeys, ChangesQuery, Flushed, ListedPartitions, MergedListing};
 use crate::Record;
 
 /// The fields that every request carries in addition to its body.
@@ -116,6 +116,15 @@ pub enum Request {
         puller: NodeId,
         /// The incarnation of that node.
         puller_incarnation: Incarnation,
+        /// True for a flush, which has the normal priority.
+        urgent: bool,
+    },
+    /// Tells a replica which of its entries the log has. It answers with [`Response::Health`].
+    Flushed {
+        /// The replica's data folder.
+        incarnation: Incarnation,
+        /// The partitions.
+        all: Vec<Flushed>,
     },
     /// Asks for the newest records of these keys that no step covers yet.
     Fetch {
@@ -256,6 +265,8 @@ pub enum Response {
         promised: Version,
         /// The step after which acknowledged writes may have been lost, before the replica voted again.
         lost_after: Option<StepNumber>,
+        /// True if the replica needs no step, so that the log may take its entries.
+        may_flush: bool,
     },
     /// Answers [`Request::Fetch`]. Keys without an uncovered record are left out.
     Fetch {
@@ -586,6 +597,8 @@ pub struct GossipState {
     pub store_fault: Option<String>,
     /// The short forms of `known` and `heard`, which may then be empty. Older releases send none.
     pub brief: Option<Brief>,
+    /// The price of a month of its requests to the object store, at their recent rate.
+    pub bill_cents: Option<u32>,
 }
 
 /// The short forms of a node's lists of all others, which keep gossip short in a large cluster.
@@ -687,6 +700,8 @@ pub struct PartitionStanding {
     pub voting: bool,
     /// For each node, the last LSN that is covered in this node's view.
     pub coverage: Vec<(NodeId, Incarnation, Lsn)>,
+    /// True if the log may hold writes on top of `step`.
+    pub has_log: bool,
 }
 
 /// The work for a scrub.

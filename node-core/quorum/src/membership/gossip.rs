@@ -197,6 +197,7 @@ impl Gossiper {
             disk_fault: None,
             store_fault: None,
             brief: Some(self.replica_client.membership.brief()),
+            bill_cents: None,
         }
     }
 }

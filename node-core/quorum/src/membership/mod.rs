@@ -50,6 +50,8 @@ pub struct PeerStatus {
     pub disk_fault: Option<String>,
     /// The reason why its requests to the object store fail, as it last reported.
     pub store_fault: Option<String>,
+    /// The price of a month of its requests to the object store.
+    pub bill_cents: Option<u32>,
     /// The nodes that had answered it lately, as it last reported.
     pub hearing: Hearing,
     /// The lists that it needs in the next gossip.
@@ -167,6 +169,7 @@ impl Membership {
                 clock_micros: state.clock_micros,
                 disk_fault: state.disk_fault,
                 store_fault: state.store_fault,
+                bill_cents: state.bill_cents,
                 hearing,
                 reader,
                 gossiped,

@@ -18,6 +18,7 @@ fn gossip(node: &str, incarnation: u64) -> GossipState {
         disk_fault: None,
         store_fault: None,
         brief: None,
+        bill_cents: None,
     }
 }
 

@@ -23,6 +23,8 @@ fn pulled(upto: u64, entries: &[(u64, &Record)]) -> Pulled {
             .iter()
             .map(|(lsn, r)| (r.key(), (Lsn(*lsn), r.version(), r.crc())))
             .collect(),
+        is_whole: true,
+        may_flush: false,
     }
 }
 
@@ -32,7 +34,8 @@ fn coverage_of(input: &StepInput, node: &str) -> Option<(u64, u64)> {
 
 fn plan(base: &Meta, gathered: &Gathered, records: &[&Record]) -> StepInput {
     let records = records.iter().map(|r| (r.key(), (*r).clone())).collect();
-    step_input(base, gathered, records, Due::default(), Duration::from_secs(1), 1_000)
+    let coverage = coverage(base, gathered, &records);
+    step_input(base, coverage, records, Due::default(), Duration::from_secs(1), 1_000)
 }
 
 #[test]
@@ -131,6 +134,7 @@ fn nothing_is_purged_before_the_clocks_have_passed_its_version() {
     for (kind, expires_at_micros) in [(Kind::Tombstone, 0), (Kind::Value, 2_000)] {
         let head = RecordHead { version, kind, expires_at_micros, flags: 0 };
         let record = Record::encode(&key("a"), head, None, b"");
-        assert_eq!(due_at(&record, Duration::from_secs(1), 1_000), Some(10_000_000), "{kind:?}");
+        let due = DueRow::of(&Bytes::new(), &record.stat(), Duration::from_secs(1), 1_000);
+        assert_eq!(due.map(|it| it.at_micros), Some(10_000_000), "{kind:?}");
     }
 }

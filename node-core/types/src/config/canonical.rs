@@ -200,6 +200,8 @@ fn added(settings: &ClusterSettings, mask: bool) -> Vec<(String, Tree)> {
         ("files", settings.files.as_ref().map(|it| files(it, mask))),
         ("segment_history", settings.segment_history.map(window)),
         ("changes", settings.changes.map(window)),
+        ("step_interval", settings.step_interval.map(window)),
+        ("history", settings.history.map(window)),
         ("expire", list(settings.expire.iter().map(rule).collect())),
         ("cors_origins", list(settings.cors_origins.iter().map(text).collect())),
     ];

@@ -289,6 +289,11 @@ pub struct ClusterSettings {
     pub segment_history: Option<Duration>,
     /// Time for which the feed keeps changes; zero turns it off. `None` leaves it to [`Self::changes_of`].
     pub changes: Option<Duration>,
+    /// Time between two steps while the log takes the writes; zero turns the log off. `None` leaves it to
+    /// [`Self::step_interval_of`].
+    pub step_interval: Option<Duration>,
+    /// Time for which the past of the whole cluster is kept.
+    pub history: Option<Duration>,
     /// Prefixes of keys, each with the time to live of HTTP writes that name none.
     pub expire: Vec<(String, Duration)>,
     /// Origins whose web pages may use the HTTP ports, in lower case.
@@ -298,6 +303,8 @@ pub struct ClusterSettings {
 impl ClusterSettings {
     /// Default of `segment_history` in a cluster that was created with it.
     pub const SEGMENT_HISTORY_DEFAULT: Duration = DAY;
+    /// Default of `step_interval` in a cluster that was created with it.
+    pub const STEP_INTERVAL_DEFAULT: Duration = Duration::from_secs(600);
     /// Default of `changes` in a cluster that was created with it.
     pub const CHANGES_DEFAULT: Duration = DAY;
 
@@ -316,6 +323,14 @@ impl ClusterSettings {
         self.changes.or(is_new.then_some(Self::CHANGES_DEFAULT)).filter(|time| !time.is_zero())
     }
 
+    /// The time between two steps of a cluster, if it has the log.
+    #[must_use]
+    pub fn step_interval_of(&self, cluster: Option<ClusterId>) -> Option<Duration> {
+        let is_new = cluster.is_some_and(|cluster| 1 <= cluster.generation());
+        let time = self.step_interval.or(is_new.then_some(Self::STEP_INTERVAL_DEFAULT));
+        time.filter(|time| self.snapshot.interval < *time)
+    }
+
     /// The time to live that the longest matching prefix of `expire` gives a key.
     #[must_use]
     pub fn ttl_of(&self, key: &[u8]) -> Option<Duration> {
@@ -330,7 +345,13 @@ impl ClusterSettings {
     /// `cluster`, only the settings count that are written out.
     #[must_use]
     pub fn generation(&self, cluster: Option<ClusterId>) -> u8 {
-        u8::from(self.segment_history_of(cluster).or(self.changes_of(cluster)).is_some())
+        let features = [
+            self.segment_history_of(cluster),
+            self.changes_of(cluster),
+            self.step_interval_of(cluster),
+            self.history,
+        ];
+        u8::from(features.iter().any(Option::is_some))
     }
 }
 
@@ -377,6 +398,8 @@ impl Default for ClusterSettings {
             files: None,
             segment_history: None,
             changes: None,
+            step_interval: None,
+            history: None,
             expire: Vec::new(),
             cors_origins: Vec::new(),
         }

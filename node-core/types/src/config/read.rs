@@ -73,6 +73,8 @@ const ROOT_KEYS: &[&str] = &[
     "files",
     "segment_history",
     "changes",
+    "step_interval",
+    "history",
     "expire",
     "cors_origins",
 ];
@@ -119,6 +121,8 @@ impl Config {
                 "files" => self.cluster.files = Some(files::files(key, value)?),
                 "segment_history" => self.cluster.segment_history = Some(window(key, value)?),
                 "changes" => self.cluster.changes = Some(window(key, value)?),
+                "step_interval" => self.cluster.step_interval = Some(window(key, value)?),
+                "history" => self.cluster.history = files::every(key, value)?,
                 "expire" => self.cluster.expire = http::expire(key, value)?,
                 "cors_origins" => self.cluster.cors_origins = http::origins(key, value)?,
                 _ => {}
@@ -223,6 +227,8 @@ fn cluster(fields: &Fields<'_>) -> Result<ClusterSettings, ConfigError> {
         files: fields.optional("files", files::files)?,
         segment_history: fields.optional("segment_history", window)?,
         changes: fields.optional("changes", window)?,
+        step_interval: fields.optional("step_interval", step_interval)?,
+        history: fields.optional("history", files::every)?.flatten(),
         expire: fields.optional("expire", http::expire)?.unwrap_or_default(),
         cors_origins: fields.optional("cors_origins", http::origins)?.unwrap_or_default(),
     })
@@ -231,6 +237,14 @@ fn cluster(fields: &Fields<'_>) -> Result<ClusterSettings, ConfigError> {
 /// Reads the time for which the past is kept; zero for `off`.
 fn window(path: &str, value: &Value) -> Result<Duration, ConfigError> {
     files::every(path, value).map(Option::unwrap_or_default)
+}
+
+fn step_interval(path: &str, value: &Value) -> Result<Duration, ConfigError> {
+    // A step keeps a segment whole only if its parts reach the snapshot within an hour.
+    match window(path, value)? {
+        time if time <= Duration::from_secs(1_800) => Ok(time),
+        _ => Err(value.error(path, "the time is too long").remedy("write off, or at most 30m")),
+    }
 }
 
 fn backups(path: &str, value: &Value) -> Result<Vec<BackupRule>, ConfigError> {

@@ -63,6 +63,8 @@ pub(super) async fn restored(from: &Source<'_>, chance: &mut Chance) -> Result<N
             verify: true,
             cluster: ClusterId(u128::from(chance.number())),
             configuration: None,
+            grace: std::time::Duration::ZERO,
+            past: None,
         };
         let view = from.store.view(HOST, life);
         let trying = async {

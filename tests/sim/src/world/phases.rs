@@ -134,6 +134,41 @@ impl World {
         }
     }
 
+    /// Ends a node, and starts it again with its disk.
+    pub fn restart(&self, n: usize) {
+        self.crash(n, Crash::Kept, false);
+        self.start(n);
+    }
+
+    /// Ends a node of a fixed cluster, if the others have all its acknowledged writes.
+    pub fn end_if_spare(&self, n: usize) {
+        if self.inner.scenario.elastic.is_none()
+            && self.levels().is_none()
+            && self.may_lose_state(n)
+        {
+            self.crash(n, Crash::Kept, false);
+        }
+    }
+
+    /// Waits until the running nodes hold nothing that waits for a flush or a step.
+    ///
+    /// # Errors
+    /// The condition that was not met at the end of `within`.
+    pub async fn stored(&self, within: Duration) -> Result<(), String> {
+        let is_stored = |world: &Self| {
+            let published = world.published();
+            for (id, node) in world.nodes() {
+                let engine = node.replica.engine();
+                let mut held = published.partitions_of(engine.node()).into_iter();
+                if let Some(p) = held.find(|p| engine.partition_status(*p).is_waiting()) {
+                    return Err(format!("{id} has entries of partition {p} that the store lacks"));
+                }
+            }
+            Ok(())
+        };
+        self.wait_until("all is stored", within, is_stored).await
+    }
+
     /// Ends every process, so that later checks depend on the store alone.
     pub fn end_all(&self) {
         for n in 0..self.inner.scenario.nodes {

@@ -81,7 +81,11 @@ impl World {
                     })),
                     upkeep: tako_snapshot::Upkeep::default(),
                     journal_file_bytes: JOURNAL_FILE_BYTES,
-                    memory_bytes: Some(1 << 28),
+                    memory_bytes: Some(if world.scenario().has_defaults {
+                        1 << 31
+                    } else {
+                        1 << 28
+                    }),
                     healing_interval_min: HEALING_INTERVAL_MIN,
                     segments: None,
                 }

@@ -47,6 +47,7 @@ fn standing(noted: Option<u64>, covered: u64) -> Standing {
         recovered: true,
         voting: true,
         coverage: vec![(NodeId::new("n1"), FOLDER, Lsn(covered))],
+        has_log: false,
     };
     Standing {
         cluster: Some(ClusterId(1)),
@@ -263,6 +264,33 @@ fn a_barrier_rests_on_enough_of_the_old_set() {
     assert_eq!(finish(&before, false), Err("n2 is recovering; n3 is recovering".into()));
     let lost = changed(&["n2", "n3"], |it| it.partitions[0].adopted_lsn = None);
     assert_eq!(finish(&lost, false), Err("n2 is recovering; n3 is recovering".into()));
+}
+
+#[test]
+fn without_an_old_node_the_barrier_is_a_step_that_has_read_the_log() {
+    let both = in_force(Phase::WriteBoth, vec![]);
+    let mut standings =
+        changed(&["n1", "n2", "n3", "n4", "n5", "n6"], |it| it.partitions[0].has_log = true);
+    assert_eq!(phase_after(&both, Order::Finish, &standings, false), Ok(Some(Phase::ReadNew)));
+    let steps_by = |nodes: &[&str]| {
+        Next::Steps(BTreeMap::from([(P, nodes.iter().map(|it| NodeId::new(it)).collect())]))
+    };
+    standings = without(standings, &["n3"]);
+    assert_eq!(after(&both, Order::Finish, &standings, false), steps_by(&["n1", "n2"]));
+    let old = ["n1", "n2", "n3"];
+    standings = without(standings, &old);
+    assert_eq!(
+        without_waiting_for(&both, Order::Finish, &standings, &old),
+        steps_by(&["n4", "n5", "n6"])
+    );
+    for row in standings.values_mut().map(|it| &mut it.partitions[0]) {
+        (row.step, row.has_log) = (StepNumber(4), false);
+    }
+    let next = without_waiting_for(&both, Order::Finish, &standings, &old);
+    assert!(
+        matches!(&next, Next::Publish(_, Some(it)) if it.barrier == [StepNumber(4)]),
+        "{next:?}"
+    );
 }
 
 #[test]

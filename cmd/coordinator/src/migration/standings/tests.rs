@@ -149,6 +149,7 @@ impl Service for Slow {
                 recovered: true,
                 voting: true,
                 coverage: Vec::new(),
+                has_log: false,
             };
             let (state, partitions) = (NodeState::Serving, vec![row]);
             let more = from.0 < 60;

@@ -131,6 +131,7 @@ function show(cluster, metrics, events) {
     ['consistency', cluster.consistency],
     ['epoch', String(cluster.epoch), `sha256 ${cluster.sha256}`],
     ['up for', seconds(uptime())],
+    ['store bill', bill(cluster.nodes), 'requests of the last hour at the prices of S3, without storage'],
   ]);
   if (cluster.configuration_refused) {
     notice('warn', 'A configuration was refused: ', quoted(cluster.configuration_refused));
@@ -141,6 +142,12 @@ function show(cluster, metrics, events) {
   showProcess(cluster);
   showEvents(events);
   showSegments(credentials());
+}
+
+function bill(nodes) {
+  const cents = nodes.map((node) => node.bill_cents).filter(Number.isFinite);
+  const dollars = cents.reduce((sum, one) => sum + one, 0) / 100;
+  return cents.length ? `about $${dollars.toFixed(2)} a month` : DASH;
 }
 
 /** Shows a notice above the data. The level `null` removes it. */

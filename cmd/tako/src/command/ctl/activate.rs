@@ -23,13 +23,13 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 const REMOVAL: Duration = Duration::from_secs(86_400);
 
 pub(super) const ACTIVATE_HELP: &str = "\
-A new cluster has these features from the start. In an upgraded one, this command sets segment_history: 1d
-and changes: 1d. It refuses unless all nodes answer and run this release; upgrade the proxies too.
+A new cluster has these features from the start. In an upgraded one, this command sets segment_history: 1d,
+changes: 1d and step_interval: 10m. It refuses unless all nodes answer and run this release; upgrade the proxies too.
 
 Exit code 4: a node is not ready, or a migration runs.";
 
 pub(super) const DEACTIVATE_HELP: &str = "\
-Removes the history of all segments and the feed's changes for good, and returns once earlier releases can read
+Removes all history and the feed's changes for good, ends the log, and returns once earlier releases can read
 all data. All nodes must answer. If the command is interrupted, repeat it.";
 
 /// Arguments of both commands.
@@ -53,12 +53,17 @@ pub(super) async fn activate(args: ActivateArgs) -> Result<ExitCode, Failure> {
     let changes = settings.changes_of(cluster);
     let changes =
         changes.unwrap_or_else(|| *settings.changes.insert(ClusterSettings::CHANGES_DEFAULT));
+    let steps = settings.step_interval_of(cluster);
+    let steps = steps
+        .unwrap_or_else(|| *settings.step_interval.insert(ClusterSettings::STEP_INTERVAL_DEFAULT));
     publish(&coordinators, &view, &config).await?;
-    let (history, changes) = (format_duration(history), format_duration(changes));
+    let [history, changes, steps] = [history, changes, steps].map(format_duration);
     match args.output {
-        Output::Json => print_json(&json!({ "segment_history": history, "changes": changes }))?,
+        Output::Json => print_json(
+            &json!({ "segment_history": history, "changes": changes, "step_interval": steps }),
+        )?,
         Output::Text => print(&format!(
-            "Active: segments keep their history for {history}, and the feed keeps changes for {changes}."
+            "Active: segments keep their history for {history}, the feed keeps changes for {changes}, and steps run every {steps}."
         ))?,
     }
     Ok(ExitCode::SUCCESS)
@@ -70,7 +75,9 @@ pub(super) async fn deactivate(args: ActivateArgs) -> Result<ExitCode, Failure> 
     // Earlier coordinators refuse a file with the keys, so they stay only where the default is on.
     let is_off_by_default = view.published.cluster_id().is_some_and(|id| id.generation() == 0);
     let off = (!is_off_by_default).then_some(Duration::ZERO);
-    (config.cluster.segment_history, config.cluster.changes) = (off, off);
+    let settings = &mut config.cluster;
+    (settings.segment_history, settings.changes, settings.step_interval, settings.history) =
+        (off, off, off, None);
     publish(&coordinators, &view, &config).await?;
     eprintln!("removing the history of all segments, and the changes of the feed");
     args.url.ask(Method::POST, "segments/?expire", |request| request.timeout(REMOVAL)).await?;
@@ -84,7 +91,9 @@ pub(super) async fn deactivate(args: ActivateArgs) -> Result<ExitCode, Failure> 
         return Err(Failure::unavailable(text));
     }
     match args.output {
-        Output::Json => print_json(&json!({ "segment_history": "off", "changes": "off" }))?,
+        Output::Json => print_json(
+            &json!({ "segment_history": "off", "changes": "off", "step_interval": "off" }),
+        )?,
         Output::Text => print("Inactive: earlier releases can read all data.")?,
     }
     Ok(ExitCode::SUCCESS)

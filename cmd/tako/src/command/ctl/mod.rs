@@ -13,6 +13,7 @@ mod ls;
 mod replace;
 mod replay;
 mod restore;
+mod revert;
 mod ring;
 mod safe_to_stop;
 mod scrub;
@@ -90,6 +91,8 @@ enum CtlCommand {
     Backup(backup::BackupCommandArgs),
     /// Restore a whole cluster from the object store into a new root, or one segment into the running cluster
     Restore(restore::RestoreArgs),
+    /// Bring values back to a point in time, while the cluster serves
+    Revert(revert::RevertArgs),
     /// Verify stored data against its checksums
     Scrub(scrub::ScrubArgs),
     /// After an upgrade, turn on the features whose data earlier releases cannot read
@@ -121,6 +124,7 @@ pub(crate) async fn run(args: CtlArgs) -> Result<ExitCode, Failure> {
         CtlCommand::SafeToStop(args) => safe_to_stop::run(args).await,
         CtlCommand::Backup(args) => backup::run(args).await,
         CtlCommand::Restore(args) => restore::run(args).await,
+        CtlCommand::Revert(args) => revert::run(args).await,
         CtlCommand::Scrub(args) => scrub::run(args).await,
         CtlCommand::Activate(args) => activate::activate(args).await,
         CtlCommand::Deactivate(args) => activate::deactivate(args).await,

@@ -42,13 +42,14 @@ const AFTER_HELP: &str = "\
 Examples:
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/c2
   tako ctl restore --store s3://bucket/c1 --to s3://elsewhere/c1 --snapshot before-upgrade
+  tako ctl restore --store s3://bucket/c1 --to s3://bucket/noon --at 2026-11-21T12:00:00Z
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/trial --new-config trial.yaml
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/c1-128 --partitions 128 --clone
   tako ctl restore --store s3://bucket/c1 --snapshot before-upgrade --segment shop
 
-Restores the newest step of every partition, or a named backup. The new root must be empty; it becomes
+Restores all that the store has, or a named backup, or with `history` a point in time. The new root must be empty; it becomes
 a cluster with an id of its own. The journals of the old cluster's nodes are not read. Therefore, stop
-these nodes in good order first: then the newest steps hold all acknowledged writes.
+these nodes in good order first: then the store holds all acknowledged writes.
 
 Without --clone, the new root does not need the old one. With --clone, nothing is copied: both roots
 must be in one bucket, and the old root must be kept.
@@ -71,6 +72,9 @@ pub(super) struct RestoreArgs {
     /// Restore this backup, instead of the newest steps
     #[arg(long, value_name = "NAME", value_parser = |text: &str| BackupName::new(text).map_err(|e| e.to_string()))]
     snapshot: Option<BackupName>,
+    /// Restore the cluster as it was then: 2026-11-21T17:00:00Z, microseconds since 1970, or -10m
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "snapshot")]
+    at: Option<String>,
     /// Partitions of the new cluster, a power of two [default: as many as the old one has]
     #[arg(long, value_name = "N", value_parser = power_of_two)]
     partitions: Option<u32>,
@@ -128,6 +132,8 @@ pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
         partitions_log2: partitions.ilog2(),
         method: if args.clone { Method::Clone } else { Method::Copy },
         verify: !args.no_verify,
+        past: args.at.as_deref().map(|at| source.point_at(at)).transpose()?,
+        grace: source.settings_of_cluster().tombstone_grace,
         cluster: drawn_id(source.store.cluster_id(None).await?),
         configuration: restored_document
             .as_ref()

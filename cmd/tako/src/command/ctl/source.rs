@@ -5,13 +5,14 @@ use std::{path::PathBuf, sync::Arc};
 use clap::Args;
 use tako_coordinator::RECORDS;
 use tako_node_core::configuration::{ConfigSource, ConfigWatcher};
+use tako_segments::{Moment, parse_moment};
 use tako_snapshot::{
     Store, StoreSettings,
-    backup::{Backups, Progress, partitions_log2_of},
+    backup::{Backups, PointInTime, Progress, partitions_log2_of},
 };
 use tako_types::{
-    ErrorKind, SystemClock,
-    config::{Config, Published},
+    Clock as _, ErrorKind, SystemClock,
+    config::{ClusterSettings, Config, Published},
 };
 
 use crate::{
@@ -90,6 +91,32 @@ impl StoreArgs {
 }
 
 impl Source {
+    /// The settings in force, as far as they are known.
+    pub(super) fn settings_of_cluster(&self) -> ClusterSettings {
+        let told = self.document.as_ref().map(|document| &*document.config).or(self.file.as_ref());
+        told.map(|config| config.cluster.clone()).unwrap_or_default()
+    }
+
+    /// Reads the argument of `--at`.
+    pub(super) fn point_at(&self, text: &str) -> Result<PointInTime, Failure> {
+        let now = SystemClock.now_micros();
+        let Some(history) = self.settings_of_cluster().history else {
+            let what = "this cluster keeps no history; set history: 1d for the future, and use a backup for the past";
+            return Err(Failure::invalid(what));
+        };
+        let kept_micros =
+            now.saturating_sub(u64::try_from(history.as_micros()).unwrap_or(u64::MAX));
+        match parse_moment(text, now) {
+            Ok(Moment::Time(at_micros)) => Ok(PointInTime { at_micros, kept_micros }),
+            Ok(Moment::Mark(_)) => Err(Failure::invalid(format!(
+                "--at {text}: write 2026-11-21T17:00:00Z, microseconds since 1970, or -10m"
+            ))),
+            Err(error) => {
+                Err(Failure::invalid(error.to_string().replace(", or the name of a mark", "")))
+            }
+        }
+    }
+
     /// Opens the backups for the number of partitions that the store has.
     pub(super) async fn backups(&self) -> Result<Backups, Failure> {
         let found = partitions_log2_of(&self.store).await?;

@@ -38,8 +38,9 @@ Examples:
   watch -n 1 tako ctl status
   tako ctl status --output json | jq '.nodes[] | select(.state != \"serving\")'
 
-Every node with an HTTP port is asked. `open` counts the partitions with writes that are in no snapshot
-in the object store yet. `journal` is the size of the journal on the node's own disk.
+Every node with an HTTP port is asked. `open` counts the partitions with writes that wait for a flush or a
+step into the object store. `journal` is the size of the journal on the node's own disk. The store bill prices the
+nodes' requests of the last hour as S3 does, without storage; it appears two minutes after their start.
 
 Exit codes: 0 the cluster is whole or asleep, and all nodes serve with the configuration in force; 1 it is
 not, or a node is replaced; 6 no coordinator answers.")]
@@ -75,6 +76,7 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
             "nodes": nodes,
             "well": all_well,
             "health": summary.lines,
+            "bill_cents": bill_cents(&nodes),
         }))?,
         Output::Text => print(&table(document, &view.status, &summary, &nodes))?,
     }
@@ -129,6 +131,11 @@ fn versions(coordinator: &Value, nodes: &[Value]) -> String {
     format!("versions: {}", each.collect::<Vec<_>>().join("; "))
 }
 
+/// The sum of the nodes' estimates; `None` if none has one yet.
+fn bill_cents(nodes: &[Value]) -> Option<u64> {
+    nodes.iter().filter_map(|node| node["bill_cents"].as_u64()).reduce(u64::saturating_add)
+}
+
 fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[Value]) -> String {
     let config = &document.config;
     let mut text = format!(
@@ -162,6 +169,12 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
     }
     if let Some(why) = coordinator["automatic_move_blocked"].as_str() {
         text.push_str(&format!("\nno automatic move: {why}"));
+    }
+    if let Some(cents) = bill_cents(nodes) {
+        text.push_str(&format!(
+            "\nstore bill: about ${:.2} a month for requests",
+            cents as f64 / 100.0
+        ));
     }
     let head = ["node", "bucket", "state", "epoch", "parts", "open", "journal", "address"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];

@@ -95,6 +95,9 @@ pub(super) struct AtUrl {
     url: Option<String>,
     #[command(flatten)]
     coordinators: CoordinatorsArgs,
+    /// The only cluster whose servers may answer.
+    #[arg(skip)]
+    cluster: Option<ClusterId>,
 }
 
 pub(super) async fn get(args: GetArgs) -> Result<ExitCode, Failure> {
@@ -180,7 +183,12 @@ impl AtArgs {
 
 impl AtUrl {
     pub(super) fn new(url: Option<String>, coordinators: CoordinatorsArgs) -> Self {
-        Self { url, coordinators }
+        Self { url, coordinators, cluster: None }
+    }
+
+    /// Refuses the servers of other clusters.
+    pub(super) fn of_cluster(self, cluster: Option<ClusterId>) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Returns the coordinators and the configuration in force.
@@ -204,7 +212,7 @@ impl AtUrl {
         let http = Http::new(&self.coordinators.ask)?;
         let mut troubles = Vec::new();
         let (urls, cluster) = self.urls(&http).await?;
-        let http = http.of_cluster(cluster);
+        let http = http.of_cluster(self.cluster.or(cluster));
         for url in urls {
             let address = format!("{url}/{path}");
             match with(http.at(method.clone(), address).timeout(DEADLINE)).send().await {

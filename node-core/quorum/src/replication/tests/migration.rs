@@ -371,6 +371,7 @@ async fn a_process_is_ready_only_when_every_written_set_has_its_quorum() {
             disk_fault: None,
             store_fault: None,
             brief: None,
+            bill_cents: None,
         };
         scene.serving.replica_client.membership.on_gossip(state, None);
     };

@@ -104,6 +104,7 @@ impl Scene {
                 disk_fault: None,
                 store_fault: None,
                 brief: None,
+                bill_cents: None,
             };
             self.serving.replica_client.membership.on_gossip(state, None);
         }

@@ -1,0 +1,156 @@
+//! Keys and a whole cluster go back to a point in time.
+
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+use tako_types::{Clock as _, SystemClock};
+
+use crate::support::{
+    Cluster, http, http_with, json, must_be_ready, must_get, must_put, tako, wait_for,
+};
+
+fn with_history() -> Cluster {
+    let mut cluster = Cluster::new(3);
+    cluster.more = "history: 1d\n".to_owned();
+    cluster.configure("1s", 3);
+    cluster.start();
+    cluster
+}
+
+fn store(cluster: &Cluster) -> String {
+    format!("file://{}", cluster.var().join("store").display())
+}
+
+/// A time at which the store has all earlier writes.
+fn stored(cluster: &Cluster) -> String {
+    for (at, (port, _)) in cluster.nodes.iter().enumerate() {
+        wait_for("a flush", || {
+            (json(*port, "/cluster")?["nodes"][at]["uncovered_partitions"] == 0).then_some(())
+        });
+    }
+    SystemClock.now_micros().to_string()
+}
+
+fn command(cluster: &Cluster, args: &[&str]) -> Command {
+    let (store, coordinator) = (store(cluster), format!("127.0.0.1:{}", cluster.coordinator));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_tako"));
+    command
+        .args(["ctl", "revert", "--store", &store, "-c", &coordinator, "--output", "json"])
+        .args(args);
+    command
+}
+
+/// Runs `tako ctl revert`, and returns its counts.
+fn revert(cluster: &Cluster, args: &[&str]) -> Value {
+    let done = command(cluster, args).output().expect("it runs");
+    assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&done.stderr));
+    serde_json::from_slice::<Value>(&done.stdout).expect("JSON")["counts"].take()
+}
+
+fn counts(restored: u64, deleted: u64, unchanged: u64, kept: u64) -> Value {
+    json!({ "restored": restored, "deleted": deleted, "unchanged": unchanged, "kept": kept, "expired": 0 })
+}
+
+#[test]
+fn keys_and_the_cluster_go_back_to_a_time() {
+    let cluster = with_history();
+    let port = cluster.proxy;
+    let values = |port| {
+        ["a/changed", "a/deleted", "a/same", "a/new", "b"]
+            .map(|key| must_get(port, key).unwrap_or_default())
+    };
+    for key in ["a/changed", "a/deleted", "a/same", "b"] {
+        must_put(port, key, "then");
+    }
+    http_with("PUT", port, "/values/a/caf%C3%A9%20%FF", "content-type: text/x-odd\r\n", b"then")
+        .expect("written");
+    let sql =
+        |port, text: &str| http("POST", port, "/sql/shop", text.as_bytes()).expect("an answer");
+    assert_eq!(sql(port, "create table t (a); insert into t values ('then')").0, 200);
+    let then = stored(&cluster);
+    for key in ["a/changed", "a/new", "b"] {
+        must_put(port, key, "mistake");
+    }
+    for key in ["a/deleted", "a/caf%C3%A9%20%FF"] {
+        http("DELETE", port, &format!("/values/{key}"), b"").expect("deleted");
+    }
+    assert_eq!(sql(port, "update t set a = 'mistake'").0, 200);
+    let mistake = stored(&cluster);
+
+    assert_eq!(
+        revert(&cluster, &["--at", &then, "--prefix", "a/", "--dry-run"]),
+        counts(3, 1, 1, 0)
+    );
+    assert_eq!(values(port), ["mistake", "", "then", "mistake", "mistake"]);
+    assert_eq!(revert(&cluster, &["--at", &then, "--prefix", "a/"]), counts(3, 1, 1, 0));
+    assert_eq!(values(port), ["then", "then", "then", "", "mistake"]);
+    assert_eq!(must_get(port, "a/caf%C3%A9%20%FF").as_deref(), Some("then"));
+    // A revert can be reverted.
+    assert_eq!(revert(&cluster, &["--at", &mistake, "--key", "a/new"]), counts(1, 0, 0, 0));
+    assert_eq!(must_get(port, "a/new").as_deref(), Some("mistake"));
+
+    for (at, code, told) in [
+        ("-2d", 3, "reaches back only to"),
+        ("2999-01-01T00:00:00Z", 2, "future"),
+        ("noon", 2, "-10m"),
+    ] {
+        let done = command(&cluster, &["--at", at, "--prefix", ""]).output().expect("it runs");
+        let said = String::from_utf8_lossy(&done.stderr);
+        assert!(done.status.code() == Some(code) && said.contains(told), "{at}: {done:?}");
+    }
+
+    let mut other = Cluster::new(3);
+    let (root, config) = (store(&other), other.config().display().to_string());
+    let done = tako(&[
+        "ctl",
+        "restore",
+        "--store",
+        &store(&cluster),
+        "--at",
+        &then,
+        "--to",
+        &root,
+        "--new-config",
+        &config,
+    ]);
+    assert!(done.status.success(), "{done:?}");
+    other.arguments = vec!["--store".to_owned(), root];
+    other.start();
+    must_be_ready(other.proxy);
+    assert_eq!(values(other.proxy), ["then", "then", "then", "", "then"]);
+    assert!(String::from_utf8_lossy(&sql(other.proxy, "select a from t").1).contains("then"));
+}
+
+#[test]
+fn a_revert_that_is_killed_and_repeated_keeps_the_writes_of_clients() {
+    let cluster = with_history();
+    let (port, keys) = (cluster.proxy, ["written", "deleted", "untouched"]);
+    keys.iter().for_each(|key| must_put(port, key, "then"));
+    let then = stored(&cluster);
+    keys.iter().for_each(|key| must_put(port, key, "mistake"));
+    let args = ["--at", &then, "--prefix", ""];
+    // The command can tell the time, but cannot list keys without a majority.
+    cluster.kill("n2");
+    cluster.kill("n3");
+    let url = format!("http://127.0.0.1:{}", cluster.nodes[0].0);
+    let args = [&args[..], &["--url", &url]].concat();
+    let mut first = command(&cluster, &args).stderr(Stdio::null()).spawn().expect("it starts");
+    wait_for("the start of the revert", || {
+        let mut names = std::fs::read_dir(cluster.var().join("store/log")).ok()?.flatten();
+        names.find(|it| {
+            it.file_name().to_string_lossy().starts_with("revert-")
+                && !it.file_name().to_string_lossy().contains('#')
+        })
+    });
+    first.kill().and_then(|()| first.wait()).expect("it ends");
+    let mut cluster = cluster;
+    cluster.start_by_hand("node", "n2");
+    must_put(port, "written", "later");
+    must_put(port, "new", "later");
+    assert_eq!(http("DELETE", port, "/values/deleted", b"").expect("an answer").0, 204);
+
+    assert_eq!(revert(&cluster, &args), counts(1, 0, 0, 3));
+    let values = ["written", "deleted", "untouched", "new"]
+        .map(|key| must_get(port, key).unwrap_or_default());
+    assert_eq!(values, ["later", "", "then", "later"]);
+}

@@ -1,0 +1,137 @@
+//! Tests of `history`: the cluster is restored as it was at some time.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use object_store::ObjectStoreExt as _;
+use tako_snapshot::{
+    Store,
+    backup::{BackupError, Backups, Method, PointInTime, RestoreOptions, restore},
+};
+use tako_types::{Clock, ClusterId};
+use tokio::time::sleep;
+
+use crate::common::{
+    Cluster,
+    logged::{HOUR, INTERVAL, MINUTE, config_of_one, records},
+    put, tombstone,
+};
+
+const KEYS: usize = 20;
+
+fn now(cluster: &Cluster) -> u64 {
+    cluster.clock_of_runtime().now_micros()
+}
+
+/// The values of a cluster that is restored for a time, with twice the partitions.
+async fn values_at(
+    cluster: &Cluster,
+    at_micros: u64,
+    kept_micros: u64,
+) -> Result<Vec<String>, BackupError> {
+    let clock: Arc<dyn Clock> = cluster.clock_of_runtime();
+    let old = Backups::open(cluster.store.clone(), 1, clock.clone(), records()).await?;
+    let mut new = cluster.sibling(&config_of_one(4, ""));
+    let options = RestoreOptions {
+        partitions_log2: 2,
+        method: Method::Copy,
+        verify: true,
+        cluster: ClusterId(2),
+        configuration: None,
+        grace: HOUR,
+        past: Some(PointInTime { at_micros, kept_micros }),
+    };
+    let restored =
+        restore(&old, None, Store::clone(&new.store), &options, clock, records(), &|_| {}).await;
+    old.close().await;
+    restored?;
+    new.start_configured().await;
+    let mut values = Vec::new();
+    for n in 0..KEYS {
+        values.push(new.value(&format!("k{n}")).await);
+    }
+    new.crash_all().await;
+    Ok(values)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_time_is_restored_across_flushes_steps_purges_and_lost_disks() {
+    let mut cluster =
+        Cluster::logging(&config_of_one(2, "history: 1d\ntombstone_grace: 5m\n")).await;
+    let mut values = vec!["old".to_owned(); KEYS];
+    let mut states = BTreeMap::from([(now(&cluster), values.clone())]);
+    for round in 0..12 {
+        sleep(INTERVAL).await;
+        for n in (round % 3..KEYS).step_by(3) {
+            let (name, serving) = (format!("k{n}"), cluster.serving("n1"));
+            values[n] =
+                if (n + round) % 4 == 0 { "none".to_owned() } else { format!("round {round}") };
+            match values[n].as_str() {
+                "none" => serving.put(&tombstone(&name), MINUTE).await.expect("deleted"),
+                value => put(serving, &name, value).await.expect("written"),
+            };
+        }
+        sleep(INTERVAL).await;
+        states.insert(now(&cluster), values.clone());
+        match round {
+            2 | 9 => sleep(12 * MINUTE).await,
+            4 => cluster.rebuild().await,
+            6 => sleep(HOUR).await,
+            _ => {}
+        }
+    }
+    cluster.crash_all().await;
+    for (at, values) in states {
+        assert_eq!(values_at(&cluster, at, 0).await.expect("restored"), values, "{at}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_begins_when_it_is_turned_on_and_names_the_earliest_time_that_it_reaches() {
+    let mut cluster = Cluster::logging(&config_of_one(2, "")).await;
+    let too_early = now(&cluster);
+    cluster.fill("n1", KEYS, "before").await;
+    sleep(12 * MINUTE).await;
+    cluster.crash_all().await;
+    let text = format!("cache: {{disk: 0}}\n{}", config_of_one(2, "history: 1h\n"));
+    std::fs::write(cluster.dir.path().join("config.yaml"), text).expect("written");
+    let turned_on = now(&cluster);
+    cluster.start_configured().await;
+    cluster.fill("n1", KEYS, "after").await;
+    cluster.covered().await;
+    assert_eq!(values_at(&cluster, turned_on, 0).await.expect("restored"), ["before"; KEYS]);
+    let refused = values_at(&cluster, too_early, 0).await;
+    let Err(BackupError::TooEarly { earliest_micros }) = refused else { panic!("{refused:?}") };
+    assert!((too_early..turned_on).contains(&earliest_micros));
+    assert_eq!(values_at(&cluster, earliest_micros, 0).await.expect("restored"), ["before"; KEYS]);
+
+    // Expired history leaves the store. The present state still reaches back through the whole window.
+    sleep(5 * HOUR).await;
+    assert_eq!(cluster.log().await, []);
+    let kept = now(&cluster) - HOUR.as_micros() as u64;
+    let refused = values_at(&cluster, turned_on, kept).await;
+    assert!(
+        matches!(refused, Err(BackupError::TooEarly { earliest_micros }) if earliest_micros <= kept)
+    );
+    cluster.fill("n1", KEYS, "mistake").await;
+    sleep(12 * MINUTE).await;
+    let kept = now(&cluster) - HOUR.as_micros() as u64;
+    assert_eq!(values_at(&cluster, kept, kept).await.expect("restored"), ["after"; KEYS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_time_behind_a_missing_object_is_refused() {
+    let cluster = Cluster::logging(&config_of_one(2, "history: 1d\n")).await;
+    let mut times = Vec::new();
+    for value in ["first", "second"] {
+        cluster.fill("n1", KEYS, value).await;
+        sleep(INTERVAL).await;
+        times.push(now(&cluster));
+    }
+    let first =
+        cluster.log().await.into_iter().find(|path| path.as_ref().contains("flushes/000000000000"));
+    cluster.store.object_store().delete(&first.expect("a flush")).await.expect("deleted");
+    for at in times {
+        let refused = values_at(&cluster, at, 0).await.expect_err("a gap").to_string();
+        assert!(refused.contains("is missing"), "{refused}");
+    }
+}

@@ -1,0 +1,193 @@
+//! The cluster at a point in time, for restores and for reverts of keys.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tako_types::{PartitionId, StepNumber};
+
+use super::{
+    AT_ONCE, BackupError, Backups, Held, Observer, Progress, ranges::range_of, restore::RestoreWork,
+};
+use crate::{
+    DueRow, PartitionReader, StepInput, StepRow,
+    log::{
+        LOG,
+        past::{PastState, Replaced},
+    },
+};
+
+/// Bytes of records in one step of a restore.
+const STEP_BYTES: usize = 16 << 20;
+/// Sections that are read at the same time.
+const READS_AT_ONCE: usize = 8;
+
+/// A point in time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PointInTime {
+    /// The time, in microseconds since the Unix epoch.
+    pub at_micros: u64,
+    /// The start of the window that `history` keeps.
+    pub kept_micros: u64,
+}
+
+impl PointInTime {
+    /// The newest steps, and all that the log has on top of them.
+    pub(super) const NEWEST: Self = Self { at_micros: u64::MAX, kept_micros: 0 };
+}
+
+impl Backups {
+    /// The state of each partition at a time, without those that are still empty.
+    ///
+    /// # Errors
+    /// [`BackupError::TooEarly`] with the earliest time that all partitions reach, or an error of the store.
+    pub async fn states_at(
+        &self,
+        point: PointInTime,
+        observe: Observer<'_>,
+    ) -> Result<BTreeMap<PartitionId, PastState>, BackupError> {
+        let newest = self.existing().await?.into_iter().map(|p| (p, None));
+        self.states_from(newest.collect(), point, observe).await
+    }
+
+    /// [`Self::states_at`], from the steps that are given or else from the newest ones.
+    pub(super) async fn states_from(
+        &self,
+        newest: Vec<(PartitionId, Option<Held>)>,
+        point: PointInTime,
+        observe: Observer<'_>,
+    ) -> Result<BTreeMap<PartitionId, PastState>, BackupError> {
+        let (of, mut done, mut states, mut earliest) = (newest.len(), 0, BTreeMap::new(), None);
+        let find = |(p, held): (PartitionId, Option<Held>)| async move {
+            let reader = match held {
+                Some(held) => Some(self.snapshots.reader_at(p, held.checkpoint).await?),
+                None => self.snapshots.reader_latest(p).await?,
+            };
+            let Some(reader) = reader else { return Ok(None) };
+            let newest = Replaced::new(
+                reader.meta().clone(),
+                reader.table_micros,
+                Some(reader.checkpoint()),
+            );
+            reader.close().await;
+            self.snapshots
+                .shared
+                .state_at(p, newest, (point.at_micros, point.kept_micros))
+                .await
+                .map(Some)
+        };
+        let all = stream::iter(newest).map(|it| async move { (it.0, find(it).await) });
+        let mut all = all.buffer_unordered(4 * AT_ONCE);
+        while let Some((p, found)) = all.next().await {
+            match found.map_err(BackupError::of(p))? {
+                Some(Ok(state)) => drop(states.insert(p, state)),
+                Some(Err(micros)) => earliest = earliest.max(Some(micros)),
+                None => {}
+            }
+            done += 1;
+            observe(Progress { doing: "searching", done, of });
+        }
+        earliest
+            .map_or(Ok(states), |earliest_micros| Err(BackupError::TooEarly { earliest_micros }))
+    }
+
+    /// Opens the step with which a state begins; `None` if it begins empty. The caller closes it.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the store fails.
+    pub async fn reader_of(
+        &self,
+        p: PartitionId,
+        state: &PastState,
+    ) -> Result<Option<PartitionReader>, BackupError> {
+        let Some((checkpoint, _)) = state.base else { return Ok(None) };
+        self.snapshots.reader_at(p, checkpoint).await.map(Some).map_err(BackupError::of(p))
+    }
+
+    /// The checked records that a state has on top of its first step, in batches. A key may come more than once.
+    pub fn rows_of<'a>(
+        &'a self,
+        partition: PartitionId,
+        state: &'a PastState,
+    ) -> impl futures::Stream<Item = Result<Vec<StepRow>, BackupError>> + Unpin + 'a {
+        let read = move |at: usize| async move {
+            let rows = self
+                .snapshots
+                .shared
+                .rows_at(&state.places[at])
+                .await
+                .map_err(BackupError::of(partition))?;
+            let checked = rows.into_iter().map(|(key, record)| {
+                let stat = (self.inspect)(&key, &record)
+                    .map_err(|what| BackupError::Damaged { partition, what })?;
+                Ok(StepRow { key, record, stat, newest: false })
+            });
+            checked.collect()
+        };
+        stream::iter(0..state.places.len()).map(read).buffered(READS_AT_ONCE)
+    }
+
+    /// Stores a note of a revert under way, unless there is one of this name. Returns the note that is in force.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the store fails.
+    pub async fn begin_revert(&self, name: &str, note: Bytes) -> Result<Bytes, BackupError> {
+        let path = self.store().path(&format!("{LOG}/revert-{name}"));
+        self.store().create(&path, note.clone()).await?;
+        Ok(self.store().read(&path).await?.unwrap_or(note))
+    }
+
+    /// Removes the note of [`Self::begin_revert`].
+    ///
+    /// # Errors
+    /// [`BackupError`] if the store fails.
+    pub async fn end_revert(&self, name: &str) -> Result<(), BackupError> {
+        Ok(self.store().delete(&self.store().path(&format!("{LOG}/revert-{name}"))).await?)
+    }
+}
+
+impl PastState {
+    pub(super) fn held(&self) -> Option<Held> {
+        self.base.map(|(checkpoint, step): (_, StepNumber)| Held { checkpoint, step })
+    }
+}
+
+impl RestoreWork<'_> {
+    /// Adds the records of the log to a new partition. Returns false if it has none.
+    pub(super) async fn replay(
+        &self,
+        partition: PartitionId,
+        grace: Duration,
+    ) -> Result<bool, BackupError> {
+        let (log2, failed) = (self.into.partitions_log2(), BackupError::of(partition));
+        let sources = super::ranges::sources_of(partition, log2, self.from.partitions_log2());
+        let sources: Vec<_> = sources.filter_map(|p| self.states.get_key_value(&p)).collect();
+        if sources.iter().all(|(_, state)| state.places.is_empty()) {
+            return Ok(false);
+        }
+        let (range, now) = (range_of(partition, log2), self.from.clock.now_micros());
+        let mut writer = self.into.snapshots.writer(partition).await.map_err(&failed)?;
+        let mut take = async |rows: Vec<StepRow>| {
+            let due =
+                rows.iter().filter_map(|row| DueRow::of(&row.key, &row.stat, grace, now)).collect();
+            writer.step(StepInput { rows, due, ..StepInput::default() }).await?;
+            writer.maintain().await
+        };
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for (source, state) in sources {
+            let mut batches = self.from.rows_of(*source, state);
+            while let Some(mut batch) = batches.try_next().await? {
+                bytes += batch.iter().map(|row| row.record.len()).sum::<usize>();
+                batch.retain(|row| range.contains(&row.key));
+                rows.append(&mut batch);
+                if STEP_BYTES <= bytes {
+                    bytes = 0;
+                    take(std::mem::take(&mut rows)).await.map_err(&failed)?;
+                }
+            }
+        }
+        take(rows).await.map_err(&failed)?;
+        writer.close().await;
+        Ok(true)
+    }
+}
