@@ -61,11 +61,14 @@ def pages(cluster: Cluster, count: int) -> None:
     time.sleep(30)
     forms = ["/values/user%010d", "/values/?limit=50&after=user%010d"]
     for name, port in ports(cluster).items():
-        # The first rounds fill the caches.
+        # The caches are full when each key was on about two pages.
+        cold: list[float] = []
+        while sum(cold) * SECONDS * 50 < 2 * count:
+            cold.append(rate(cluster, port, "GET", forms[1], count))
         rounds = [[rate(cluster, port, "GET", form, count) for form in forms] for _ in range(2 * ROUNDS)]
         gets, listings = (statistics.median(rates) for rates in zip(*rounds[ROUNDS:]))
-        first = rounds[0][1] / rounds[0][0]
-        print(f"{count} keys at {name}: {gets:.0f} gets, {listings:.0f} pages; {listings / gets:.2f}, at first {first:.2f}")
+        print(f"{count} keys at {name}: {gets:.0f} gets, {listings:.0f} pages; {listings / gets:.2f}")
+        print(f"  before that, {cold[0]:.0f} pages at first, and {len(cold) * SECONDS} s to fill the caches")
 
 
 async def ask(link: tuple[asyncio.StreamReader, asyncio.StreamWriter], request: str) -> Any:
