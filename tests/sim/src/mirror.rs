@@ -58,6 +58,7 @@ impl Asker {
     pub(crate) async fn write(&mut self, method: &str, key: usize) {
         loop {
             self.pause(Duration::from_millis(600)).await;
+            self.notes.begin_mirrored(format!("{PREFIX}{key}"));
             if self.ask(method, &format!("/values/{PREFIX}{key}")).await.0 != 503 {
                 return;
             }
@@ -99,13 +100,16 @@ pub struct Mirror {
     /// `None` until the keys are listed.
     cursor: Option<String>,
     versions: BTreeMap<String, String>,
+    /// The time when it got its cursor.
+    begun: Instant,
 }
 
 impl Mirror {
     /// A mirror at the client's host `n`.
     #[must_use]
     pub fn new(world: &World, notes: &Notes, n: usize, chance: Chance) -> Self {
-        Self { asker: Asker::new(world, notes, n, chance), cursor: None, versions: BTreeMap::new() }
+        let asker = Asker::new(world, notes, n, chance);
+        Self { asker, cursor: None, versions: BTreeMap::new(), begun: Instant::now() }
     }
 
     /// Begins at some time, and follows the feed until `until`, with pauses of up to `pause_max`.
@@ -122,6 +126,7 @@ impl Mirror {
     async fn follow(&mut self, wait: &str) -> bool {
         let Some(cursor) = &self.cursor else {
             let (_, now) = self.asker.ask("GET", &format!("/changes/?prefix={PREFIX}")).await;
+            self.begun = Instant::now();
             if let Some(cursor) = now["cursor"].as_str()
                 && let Some(listed) = self.asker.list().await
             {
@@ -163,7 +168,12 @@ impl Mirror {
                 && let Some(listed) = self.asker.list().await
             {
                 self.versions.retain(|_, version| !version.ends_with(DELETED));
-                let mut keys = listed.keys().chain(self.versions.keys());
+                // Without a majority, `consistency: available` may list less than was written before the cursor.
+                let may_list_less = self.asker.world.published().config.prefers_availability();
+                let keys = listed.keys().chain(self.versions.keys());
+                let mut keys = keys.filter(|key| {
+                    !may_list_less || self.asker.notes.is_written_since(key, self.begun)
+                });
                 if let Some(key) = keys.find(|key| listed.get(*key) != self.versions.get(*key)) {
                     let (own, real) = (self.versions.get(key), listed.get(key));
                     self.asker

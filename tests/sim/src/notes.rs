@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use tako_checkers::{History, Listing, Operation, Transaction};
+use tokio::time::Instant;
 
 use crate::{
     chance::Chance,
@@ -19,6 +20,8 @@ struct NotesInner {
     wrong: Vec<String>,
     listings: Vec<Listing>,
     transactions: BTreeMap<String, Vec<Transaction>>,
+    /// The start of the last write of each key that mirrors follow.
+    mirrored: BTreeMap<String, Instant>,
 }
 
 /// Records of all clients.
@@ -58,6 +61,16 @@ impl Notes {
     /// Returns a value that no other write has.
     pub(crate) fn next_value(&self) -> u64 {
         self.0.lock().given.value()
+    }
+
+    /// Notes that a write of a mirrored key begins now.
+    pub(crate) fn begin_mirrored(&self, key: String) {
+        self.0.lock().mirrored.insert(key, Instant::now());
+    }
+
+    /// True if a write of a mirrored key began at this time or later.
+    pub(crate) fn is_written_since(&self, key: &str, time: Instant) -> bool {
+        self.0.lock().mirrored.get(key).is_some_and(|begun| time <= *begun)
     }
 
     /// Listings that were read to their end.

@@ -62,11 +62,11 @@ run "the_smallest_type_decides" {
   }
 }
 
-# The results in docs/operating/cost.md, "Examples".
-run "steps_of_32_partitions_each_10_s_cost_340_dollars" {
+# The formula in docs/operating/cost.md, "A month".
+run "three_busy_nodes_cost_12_dollars" {
   command = plan
   assert {
-    condition     = output.dollars_per_month.store_requests == 340 && output.dollars_per_month.store_bytes == 1
+    condition     = output.dollars_per_month.store_requests == 12 && output.dollars_per_month.store_bytes == 1
     error_message = jsonencode(output.dollars_per_month)
   }
   assert {
@@ -75,25 +75,25 @@ run "steps_of_32_partitions_each_10_s_cost_340_dollars" {
   }
 }
 
-run "steps_of_128_partitions_each_minute_cost_230_dollars" {
+run "flushes_each_minute_and_128_partitions_cost_30_dollars" {
   command = plan
   variables {
     partitions                = 128
     snapshot_interval_seconds = 60
   }
   assert {
-    condition     = abs(output.dollars_per_month.store_requests - 230) <= 3
+    condition     = output.dollars_per_month.store_requests == 30
     error_message = jsonencode(output.dollars_per_month)
   }
 }
 
-run "a_write_each_second_costs_93_dollars" {
+run "a_write_each_100_seconds_costs_4_dollars" {
   command = plan
   variables {
-    load = { writes_per_second = 1, bytes_per_second = 0, cold_reads_per_second = 0, stored_bytes = 0 }
+    load = { writes_per_second = 0.01, bytes_per_second = 0, cold_reads_per_second = 0, stored_bytes = 0 }
   }
   assert {
-    condition     = abs(output.dollars_per_month.store_requests - 93) <= 2
+    condition     = output.dollars_per_month.store_requests == 4
     error_message = jsonencode(output.dollars_per_month)
   }
 }
