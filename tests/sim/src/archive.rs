@@ -219,7 +219,9 @@ impl Archive {
         let (store, host) = (self.0.around.store.view(&host(number), life), host(number));
         let network = self.0.around.network.as_host(&host, life);
         let document = newest(&store).await?;
-        let document = document.ok_or("nothing is published")?;
+        // The cluster's id keeps a node of another cluster from answering for one of this.
+        let cluster = store.cluster_id(None).await.map_err(|error| error.to_string())?;
+        let document = document.ok_or("nothing is published")?.of_cluster(cluster.map(Into::into));
         let opened = self.open(store, document.partitions_log2());
         let backups = opened.await.map_err(|error| error.to_string())?;
         let not_stepped = step_all(&Nodes::new(Arc::new(network), &host), &document).await;
