@@ -1,4 +1,4 @@
-//! What a replica knows of the log: which of its entries are in it, and whether it may take more.
+//! A replica notes here which of its entries are in the log, and decides if more may be flushed.
 //!
 //! Invariant: a replica allows flushes only on top of a step that is surely the newest one, as far as its own steps go.
 //! Sections on top of an older step would count for nothing.
