@@ -1,6 +1,7 @@
 //! Owns the node's identity file. A change takes effect only after it is on disk.
 
 use std::{
+    io,
     path::PathBuf,
     sync::{
         Arc,
@@ -36,6 +37,7 @@ pub struct IdentityKeeper {
     clock_ceiling: Arc<AtomicU64>,
     /// True if the disk refused the last write.
     was_refused: Arc<AtomicBool>,
+    is_closed: AtomicBool,
 }
 
 impl IdentityKeeper {
@@ -55,6 +57,7 @@ impl IdentityKeeper {
             clock_ceiling: Arc::new(AtomicU64::new(identity.clock_ceiling_micros)),
             identity: Arc::new(Mutex::new(identity)),
             was_refused: Arc::default(),
+            is_closed: AtomicBool::new(false),
         }
     }
 
@@ -81,6 +84,13 @@ impl IdentityKeeper {
         self.store(held, next).await
     }
 
+    /// Waits for a running write, and refuses all later ones. The folder of a stopped node may be given up, and a late
+    /// request must not bring its identity back.
+    pub(crate) async fn close(&self) {
+        let _held = self.identity.lock().await;
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+
     /// Checks that the disk takes the file. Writes it only if the last write failed.
     pub(crate) async fn probe(&self) -> Result<(), IdentityError> {
         if !self.was_refused.load(Ordering::Relaxed) {
@@ -96,6 +106,10 @@ impl IdentityKeeper {
         mut held: OwnedMutexGuard<Identity>,
         next: Identity,
     ) -> Result<(), IdentityError> {
+        if self.is_closed.load(Ordering::Relaxed) {
+            let stopped = io::Error::other("the node has stopped");
+            return Err(IdentityError::io("write the identity in", &self.folder, stopped));
+        }
         let (disk, folder) = (self.disk.clone(), self.folder.clone());
         let (clock_ceiling, was_refused) = (self.clock_ceiling.clone(), self.was_refused.clone());
         // The closure owns the lock. So if a caller is dropped, the next one still waits until this

@@ -455,6 +455,7 @@ impl Node {
                 tracing::error!("cannot mark the folder clean: {error}");
             }
         }
+        self.identity.close().await;
     }
 
     /// Path of the node's data folder.

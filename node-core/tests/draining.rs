@@ -35,6 +35,19 @@ async fn a_drained_node_leaves_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_late_request_does_not_bring_back_the_identity_of_a_folder_that_was_given_up() {
+    let mut cluster = started().await;
+    cluster.fill("n3", 1, "v").await;
+    let node = cluster.nodes.remove("n3").expect("running");
+    node.drain(LIMIT).await;
+    let identity = node.data_folder().join("identity");
+    std::fs::remove_file(&identity).expect("there");
+    let late = put(&node.serving, "late", "v").await;
+    assert!(!identity.exists());
+    assert!(late.is_err(), "its version is above the ceiling that the stop has stored");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_drains_under_writes_takes_none_of_them_and_ends() {
     let mut cluster = started().await;
     let stop = CancellationToken::new();

@@ -100,7 +100,11 @@ impl World {
         let disk = Arc::new(self.inner.machines.lock()[n].disk.clone());
         let identity = || Identity::load(&*disk, &Path::new("/var/data").join(id.as_str())).ok()?;
         let (before, mut met) = (identity(), Ok(()));
-        if before.is_some()
+        // The last node of a cluster that goes to sleep deletes its ticket first. From then on, it may join any cluster.
+        let ticket = Ticket::open(disk.clone(), Path::new("/var"), Some(4700));
+        let is_member = ticket.is_ok_and(|ticket| ticket.machine().is_some());
+        if is_member
+            && before.is_some()
             && let Some(neighbour) = self.start_neighbour(self.layout(seed), &dead, lasts).await
         {
             let wrong = (&neighbour.source, &neighbour.store);
