@@ -252,6 +252,41 @@ async fn a_head_waits_for_a_step_that_has_its_list_of_points_and_their_parts() {
 }
 
 #[tokio::test]
+async fn the_parts_of_a_failed_commit_do_not_wait_for_those_that_a_majority_lacks() {
+    let alone = Alone::of(3);
+    let engine = opened(&alone).await;
+    engine.trust_coverage();
+    let now = engine.clock().now_micros();
+    let version = record("k", now, b"").version();
+    // Nobody has the parts 8 and 9: they were deleted, and their tombstones purged.
+    let point =
+        SegmentPoint { id: 8, level: 0, cause: Cause::Commit, since_micros: 0, until_micros: now };
+    let history = SegmentHistory { points: vec![point], ..SegmentHistory::default() };
+    let list = SegmentHead { history: Some(history.into()), ..SegmentHead::default() };
+    let index = SegmentIndex { parts: vec![(9, vec![1])], ..SegmentIndex::default() };
+    put(&engine, "before", 5).await;
+    for (number, flags, value) in
+        [(1, SEGMENT_POINT_FLAG, list.encode()), (2, SEGMENT_INDEX_FLAG, index.encode())]
+    {
+        let fields = RecordHead { version, kind: Kind::Value, expires_at_micros: 0, flags };
+        let record = Record::encode(&StoredKey::of_part(b"shop", number), fields, None, &value);
+        engine.put(P, record, Intent::Write).await.expect("written");
+    }
+    let (replica_client, replica) = alone.replica(&engine);
+    engine.set_all_recovered();
+    replica.set_state(NodeState::Serving);
+    let snapshotter = Snapshotter::new(replica_client, engine.clone(), CancellationToken::new());
+    let peer = Peer::new("n1", NodeState::Recovering, Incarnation(1));
+    alone.serve(&peer).await;
+    snapshotter.step_here(P).await.expect("a step");
+    assert_eq!(engine.partition_status(P).uncovered, 2, "n1 may have had them, and n2 is silent");
+    peer.set_state(NodeState::Serving);
+    snapshotter.step_here(P).await.expect("a step");
+    assert_eq!(engine.partition_status(P).uncovered, 0);
+    snapshotter.close().await;
+}
+
+#[tokio::test]
 async fn a_step_with_higher_versions_trims_no_entry_above_its_coverage() {
     let alone = Alone::of(3);
     let engine = opened(&alone).await;

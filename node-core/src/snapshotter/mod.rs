@@ -353,7 +353,7 @@ impl Snapshotter {
         let expected = self.engine.next_step(p, self.size.bytes_max());
         let mut share = budget.take(Stage::Upkeep, size::memory_bytes(expected)).await;
         let mut records = self.fetch_missing(p, &gathered).await?;
-        self.leave_out_torn_segments(p, &mut records, &KeyMap::default()).await?;
+        self.leave_out_torn_segments((p, &gathered), &mut records, &KeyMap::default()).await?;
         // Before the log's records are added, because they may be older than the entries of their keys.
         let (coverage, is_whole) =
             (plan::coverage(&base, &gathered, &records), gathered.is_within(&records));
