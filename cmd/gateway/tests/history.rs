@@ -255,9 +255,8 @@ async fn expired_history_leaves_the_store_and_takes_nothing_else_along() {
     eventually("no part is left", async || records(&place, NAMESPACE_PARTS).await == 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_scrub_deletes_a_lost_part_and_none_of_the_past() {
-    let place = with_window("10h").await;
+/// Writes a part of the segment `s` that nothing names.
+async fn lose_part(place: &Place) -> StoredKey {
     let lost = Write {
         key: StoredKey::of_part(b"s", 77),
         kind: Kind::Value,
@@ -268,26 +267,52 @@ async fn a_scrub_deletes_a_lost_part_and_none_of_the_past() {
         timestamp_micros: None,
         w: None,
     };
-    let client = &place.nodes[0].serving;
-    client.put(&lost, PATIENCE).await.expect("written");
+    place.nodes[0].serving.put(&lost, PATIENCE).await.expect("written");
+    lost.key
+}
+
+async fn scrub_until_gone(place: &Place, lost: &StoredKey) {
+    eventually("the lost part is gone", async || {
+        place.scrub().await;
+        let found = place.nodes[0].serving.get_of_majority(lost, PATIENCE).await.expect("read");
+        found.is_none_or(|it| it.kind() == Kind::Tombstone)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_deletes_a_lost_part_and_none_of_the_past() {
+    let place = with_window("10h").await;
+    let lost = lose_part(&place).await;
     // The oldest point that stays names parts that are much older than itself.
     write_rows(&place, "s", 4, 1).await;
     place.pass(11 * 3_600);
     let times = write_rows(&place, "s", 20, 600).await;
     place.pass(2 * 3_600);
-    eventually("the lost part is gone", async || {
-        place.scrub().await;
-        client
-            .get_of_majority(&lost.key, PATIENCE)
-            .await
-            .expect("read")
-            .is_none_or(|it| it.kind() == Kind::Tombstone)
-    })
-    .await;
+    scrub_until_gone(&place, &lost).await;
     assert_eq!(count(&place, "s?at=-8h").await, 4);
     for (n, time) in (5..).zip(&times) {
         assert_eq!(count(&place, &format!("s?at={time}")).await, n);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_parts_that_an_upload_has_dropped_stay_for_the_past() {
+    let place = with_window("10h").await;
+    let upload = async || {
+        let file = ask(&place, "GET", "source").await;
+        assert_eq!(place.put("/segments/s", &file.body).await.status, 200);
+    };
+    let lost = lose_part(&place).await;
+    write_rows(&place, "source", 30, 0).await;
+    upload().await;
+    place.pass(11 * 3_600);
+    ok(&place, "source", "DELETE FROM t").await;
+    upload().await;
+    // No later commit hands the list of dropped parts to a point.
+    place.pass(2 * 3_600);
+    scrub_until_gone(&place, &lost).await;
+    assert_eq!((count(&place, "s?at=-3h").await, count(&place, "s").await), (30, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
