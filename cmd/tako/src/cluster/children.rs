@@ -27,8 +27,8 @@ use tokio::{
 use super::{ClusterPlan, Folder, Planned, Role};
 use crate::{failure::Failure, otlp::OtlpArgs};
 
-/// A process that still runs so long after its stop signal is killed. A drain takes 5 s of this time.
-const STOP: Duration = Duration::from_secs(25);
+/// A process that still runs so long after its stop signal is killed. A drain takes up to 20 s of this time.
+const STOP: Duration = Duration::from_secs(30);
 
 /// The variable that sets the number of threads of each process's runtime.
 const THREADS: &str = "TOKIO_WORKER_THREADS";

@@ -15,8 +15,8 @@ use tako_types::config::{Address, Config, NodeConfig, Published, format_size};
 use super::ClusterArgs;
 use crate::{failure::Failure, logs::LogArgs, security::AccessArgs};
 
-/// Time that a node has to drain when the cluster stops. Its journal keeps the rest.
-const DRAIN: &str = "5s";
+/// Time that a node has to drain when the cluster stops. Its journal may have the writes of ten minutes, and keeps the rest.
+const DRAIN: &str = "20s";
 
 /// The role of a process. The variants are in the order of stopping, which is the reverse of starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
