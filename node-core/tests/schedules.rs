@@ -186,7 +186,10 @@ async fn the_head_of_a_segment_waits_for_a_step_that_has_its_parts_and_theirs() 
     put(&engine, "before", 5).await;
     let head = Record::encode(&head_key, fields, None, &head.encode());
     engine.put(P, head, Intent::Write).await.expect("written");
-    let (replica_client, _) = alone.replica(&engine);
+    let (replica_client, replica) = alone.replica(&engine);
+    // This replica is a majority, so the parts that it lacks count as gone.
+    engine.set_all_recovered();
+    replica.set_state(NodeState::Serving);
     let snapshotter = Snapshotter::new(replica_client, engine.clone(), CancellationToken::new());
     snapshotter.step_here(P).await.expect("a step");
     assert_eq!(engine.partition_status(P).uncovered, 1, "the index is on another replica");
@@ -203,6 +206,10 @@ async fn the_head_of_a_segment_waits_for_a_step_that_has_its_parts_and_theirs() 
     let stored =
         view.reader.as_ref().expect("a snapshot").get(old.as_bytes()).await.expect("readable");
     assert_eq!(stored, None, "the head before may need that part, so its deletion waits too");
+    let index = StoredKey::of_part(b"shop", 5);
+    let stored =
+        view.reader.as_ref().expect("a snapshot").get(index.as_bytes()).await.expect("readable");
+    assert_eq!(stored, None, "a stored index would let its head into the next step");
     let part = Record::encode(&StoredKey::of_part(b"shop", 6), fields, None, b"pages");
     engine.put(P, part, Intent::Write).await.expect("written");
     snapshotter.step_here(P).await.expect("a step");

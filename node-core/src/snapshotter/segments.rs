@@ -35,7 +35,7 @@ struct Torn {
     is_for_good: bool,
 }
 
-/// What the journals have of a part.
+/// The result of a search for a part in the journals.
 enum Journaled {
     Found(Record),
     /// A majority lacks it. It was written on one before it was named, so it is in the store, deleted or lost.

@@ -1,4 +1,4 @@
-//! What a node tells of itself: in gossip, after a step, and during a migration.
+//! The status of a node: in gossip, after a step, and during a migration.
 
 use tako_types::{ClusterId, Epoch, Incarnation, Lsn, NodeId, PartitionId, StepNumber, Version};
 
