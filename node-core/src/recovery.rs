@@ -6,7 +6,8 @@
 //! A node that lost state (empty, older, damaged or foreign folder) takes writes, but does not vote
 //! on a partition at first. It must open the view, and pull the tails of N−W+1 *other* replicas
 //! that are not recovering. This holds for each set that takes writes; the tails of all other
-//! replicas suffice too.
+//! replicas suffice too, but writes may be lost then. So it first waits for replicas that still
+//! check their folders.
 //!
 //! If that was not possible, a step first merges the log into the snapshot.
 //!
@@ -44,6 +45,9 @@ const AGAIN_AFTER_MAX: Duration = Duration::from_millis(500);
 /// Time before a wait for other nodes is logged, once for all partitions. Nodes that start together
 /// do not all listen at once.
 const QUIET: Duration = Duration::from_secs(3);
+/// Longest wait for a replica that answers but still checks its folder. It may never finish, for
+/// example with a full disk.
+const STARTING_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Interval at which the refilled partitions are stored in the identity.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
 /// A step takes less time than the copy of a tail with more entries.
@@ -152,14 +156,13 @@ pub async fn refill(
     let began = Instant::now();
     let told = &Mutex::new(BTreeSet::new());
     let refills = stream::iter(left).for_each_concurrent(None, |p| async move {
-        let mut wait = AGAIN_AFTER;
+        let (mut wait, mut starting_since) = (AGAIN_AFTER, None);
         loop {
             // The permit covers a single round, so a partition that waits for a peer does not block
             // the others.
             let permit = rounds.acquire().await;
-            let Err(waiting) = refill_round(replica_client, replica, p, accept_loss).await else {
-                return;
-            };
+            let round = refill_round(replica_client, replica, p, accept_loss, &mut starting_since);
+            let Err(waiting) = round.await else { return };
             drop(permit);
             if began.elapsed() >= QUIET && told.lock().insert(waiting.clone()) {
                 tracing::warn!(partition = p.0, "recovering; {waiting}");
@@ -195,11 +198,14 @@ struct PulledFrom {
 
 /// Pulls the tails of all other replicas once. If that was enough, the partition votes; otherwise
 /// the error says what it waits for.
+///
+/// `starting_since`: the time of the first round that waited only for replicas that were starting.
 async fn refill_round(
     replica_client: &Arc<ReplicaClient>,
     replica: &Arc<Replica>,
     p: PartitionId,
     accept_loss: bool,
+    starting_since: &mut Option<Instant>,
 ) -> Result<(), String> {
     let engine = replica.engine();
     let current = replica_client.config.current();
@@ -219,7 +225,8 @@ async fn refill_round(
         .buffer_unordered(others.len().max(1))
         .collect::<Vec<_>>()
         .await;
-    let (mut intact, mut steppers) = (Vec::new(), vec![replica_client.me.clone()]);
+    let (mut intact, mut starting) = (Vec::new(), Vec::new());
+    let mut steppers = vec![replica_client.me.clone()];
     let mut answered = 0;
     let mut newest = StepNumber(0);
     let mut found = 0;
@@ -239,6 +246,8 @@ async fn refill_round(
                 }
                 if matches!(pulled.state, NodeState::Serving | NodeState::Draining) {
                     intact.push(node);
+                } else if pulled.state == NodeState::Starting {
+                    starting.push(node);
                 }
             }
             Err(error) => missing.push(format!("{node} ({})", error.message)),
@@ -251,20 +260,30 @@ async fn refill_round(
     {
         return Err(format!("snapshot not readable yet: {error}"));
     }
-    let enough = placement.write_sets().all(|set| {
-        let kept = set.nodes.iter().filter(|node| intact.contains(node)).count();
-        set.quorum.w > 1 && kept > set.quorum.n - set.quorum.w
-    });
+    let suffice = |nodes: &[NodeId]| {
+        placement.write_sets().all(|set| {
+            let kept = set.nodes.iter().filter(|node| nodes.contains(node)).count();
+            set.quorum.w > 1 && kept > set.quorum.n - set.quorum.w
+        })
+    };
+    let (enough, may_become_enough) =
+        (suffice(&intact), suffice(&[&intact[..], &starting].concat()));
     let intact = intact.len();
     let everybody = answered == others.len();
-    if enough || everybody || accept_loss {
+    // A cluster that never held any record has nothing to lose.
+    let is_unused = || everybody && found == 0 && engine.step(p).0 == 0;
+    let waits_for_starts = everybody && !enough && may_become_enough && !is_unused();
+    if waits_for_starts
+        && !accept_loss
+        && starting_since.get_or_insert_with(Instant::now).elapsed() < STARTING_WAIT_MAX
+    {
+        missing.extend(starting.iter().map(|node| format!("{node} (still starting)")));
+    } else if enough || everybody || accept_loss {
         let lost_after = engine.step(p);
         if !enough {
             merge_log(replica_client, engine, p, &steppers).await?;
         }
-        // A cluster that never held any record has nothing to lose.
-        let unused = everybody && found == 0 && engine.step(p).0 == 0;
-        if !enough && !others.is_empty() && !unused {
+        if !enough && !others.is_empty() && !is_unused() {
             tracing::warn!(
                 partition = p.0,
                 intact,

@@ -2,12 +2,14 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
-use tako_flatbuf::{Record, RecordHead};
+use tako_flatbuf::{NodeState, Record, RecordHead};
 use tako_node_core::{
     engine::Intent,
+    node::{Node, NodeOptions},
     replication::{FeedError, Watcher},
 };
 use tako_types::{Kind, NAMESPACE_VALUES, PartitionId, Version};
+use tokio_util::sync::CancellationToken;
 
 use crate::common::{Cluster, eventually, get, key, one_bucket, put, tombstone};
 
@@ -223,4 +225,28 @@ async fn a_cursor_survives_restarts_and_one_disk_but_not_the_loss_of_writes() {
         cluster.crash_all().await;
         cluster.start_all(&THREE).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cursor_survives_one_lost_disk_while_another_node_is_slow_to_start() {
+    let mut cluster = started("1d").await;
+    let mut cursor = watch(&cluster, "n1", None).await.cursor();
+    store_at(&cluster, &["n1", "n3"], "k1").await;
+    cluster.crash("n3").await;
+    cluster.crash("n1").await;
+    cluster.lose_disk("n1");
+    // n3 answers its peers, but it cannot check its folder without the store.
+    let (store, faults) = cluster.store.with_faults();
+    faults.refuse_all();
+    let options = NodeOptions { store: Some(store), ..cluster.options("n3") };
+    let n3 = Node::start(options, CancellationToken::new()).await.expect("a node starts");
+    cluster.nodes.insert("n3".to_owned(), n3);
+    let engine = cluster.start("n1").await.replica.engine().clone();
+    eventually("n1 has the tail of n3", async || engine.partition_status(P).uncovered == 1).await;
+    assert_eq!(cluster.state("n3"), NodeState::Starting);
+    faults.clear();
+    for node in THREE {
+        cluster.serves(node).await;
+    }
+    assert_eq!(after(&cluster, "n1", &mut cursor).await, ["k1"]);
 }

@@ -263,6 +263,42 @@ async fn a_replica_that_starts_or_recovers_does_not_count_as_one_that_kept_its_s
     assert!(engine.is_voting(P));
 }
 
+/// Lets this time pass at once.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn a_refill_waits_a_limited_time_for_a_replica_that_starts_however_long_it_was_down() {
+    let alone = Alone::of(3);
+    let serving = Peer::new("n1", NodeState::Serving, Incarnation(1));
+    serving.hold(4, record("k", 5, b"v"));
+    let (engine, task) = refilling(&alone, std::slice::from_ref(&serving)).await;
+    eventually("two rounds", async || serving.asked().len() >= 2).await;
+    skip(Duration::from_secs(3_600)).await;
+    let starting = Peer::new("n2", NodeState::Starting, Incarnation(2));
+    alone.serve(&starting).await;
+    eventually("three rounds", async || task.is_finished() || starting.asked().len() >= 3).await;
+    assert!(!engine.is_voting(P), "it reports a loss before n2 has checked its folder");
+    skip(Duration::from_secs(30)).await;
+    ended(task).await;
+    assert!(engine.is_voting(P));
+}
+
+#[tokio::test]
+async fn a_refill_does_not_wait_for_a_replica_that_starts_if_too_few_can_be_intact() {
+    let alone = Alone::of(3);
+    let recovering = Peer::new("n1", NodeState::Recovering, Incarnation(1));
+    let starting = Peer::new("n2", NodeState::Starting, Incarnation(2));
+    starting.hold(4, record("k", 5, b"v"));
+    let (engine, task) = refilling(&alone, &[recovering, starting.clone()]).await;
+    ended(task).await;
+    assert_eq!(starting.asked().len(), 1);
+    assert!(engine.is_voting(P));
+}
+
 #[tokio::test]
 async fn what_a_step_covered_between_a_tail_and_its_fetch_is_seen_before_the_node_votes() {
     let alone = Arc::new(Alone::of(3));
@@ -329,8 +365,10 @@ async fn what_the_own_view_covers_is_not_pulled_back_from_a_replica_that_still_s
     starting.hold(6, record("k", 7, b"v"));
     let peers = [starting.clone(), Peer::new("n2", NodeState::Serving, Incarnation(2))];
     let (engine, task) = refilling(&alone, &peers).await;
+    eventually("two rounds", async || starting.asked().len() >= 2).await;
+    starting.set_state(NodeState::Serving);
     ended(task).await;
-    assert_eq!(starting.asked(), [(Lsn(4), Incarnation(1))]);
+    assert!(starting.asked().iter().all(|asked| *asked == (Lsn(4), Incarnation(1))));
     let held = async |name| engine.vote(P, &key(name)).await.expect("a vote").record.is_some();
     assert!(held("k").await);
     assert!(!held("gone").await, "a purged key is back");
@@ -352,6 +390,7 @@ async fn a_refill_takes_nothing_from_a_folder_that_another_came_after() {
     assert!(!engine.is_voting(P), "one of two was not heard");
     // The peer detects this and continues as a new folder.
     old.start_anew(Incarnation(12));
+    old.set_state(NodeState::Recovering);
     ended(task).await;
     assert!(engine.is_voting(P));
 }
