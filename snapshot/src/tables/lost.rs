@@ -12,11 +12,16 @@ use crate::{SnapshotError, census::record_blocks, rows::RECORDS, snapshots::Shar
 
 /// Number of blocks in a sample.
 const SAMPLED_BLOCKS: u64 = 32;
+/// One block in this many is read first.
+const FIRST_OF: u64 = 4;
+/// The other blocks are not read if the first ones show a smaller share. One wholly lost block exceeds it.
+const NEGLIGIBLE_SHARE: f64 = 0.1;
 
 impl Tables {
     /// The share of the records' bytes that a merge of all tables would drop, from 0 to 1.
     ///
-    /// Limits/cost: loads all filters and indexes, and reads up to 32 blocks. Local copies need no request.
+    /// Limits/cost: loads all filters and indexes, and reads up to 32 blocks; 8 if hardly anything is lost. Local
+    /// copies need no request.
     ///
     /// # Errors
     /// [`SnapshotError`] if a table cannot be read, or its filter finds no room in memory.
@@ -37,7 +42,12 @@ impl Tables {
             }
         }
         let mut lost = 0.0;
-        for sample in 0..SAMPLED_BLOCKS {
+        let (first, others): (Vec<_>, Vec<_>) =
+            (0..SAMPLED_BLOCKS).partition(|sample| sample % FIRST_OF == FIRST_OF / 2);
+        for (done, sample) in first.iter().chain(&others).enumerate() {
+            if done == first.len() && lost / (done as f64) < NEGLIGIBLE_SHARE {
+                return Ok(lost / done as f64);
+            }
             let at = bytes * (2 * sample + 1) / (2 * SAMPLED_BLOCKS);
             // Records of the newest level are never lost.
             let place = places.iter().find(|(depth, .., range)| 0 < *depth && range.contains(&at));

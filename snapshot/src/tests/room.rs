@@ -104,6 +104,25 @@ async fn records_that_were_only_inserted_are_not_written_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_search_for_lost_values_reads_few_blocks_if_there_are_none() {
+    let world = World::memory();
+    let node = world.node().await;
+    let mut writer = node.writer(P).await.expect("a writer");
+    write_all(&mut writer, 4, 0).await;
+    node.close().await;
+    // Another node has no block in its cache.
+    let node = world.node().await;
+    let mut writer = node.writer(P).await.expect("a writer");
+    tokio::time::sleep(Duration::from_secs(180)).await;
+    let asked = world.store.counts();
+    writer.maintain().await.expect("maintenance");
+    // The three older tables have 24 blocks of the whole sample, and 6 of its first quarter.
+    let gets = world.store.counts().since(&asked).gets;
+    assert!((6..24).contains(&gets), "{gets} GETs");
+    node.close().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_few_deleted_large_values_free_their_room_among_many_small_ones() {
     let world = World::memory();
     let node = world.node().await;
