@@ -463,6 +463,20 @@ test('nothing went wrong in any page, and none asked another origin', () => {
   }
 });
 
+test('the store bill is the sum of the nodes that have an estimate', async () => {
+  const view = await open(`${cluster.http.n1}/`, WIDE, 'light', (page) =>
+    page.route('**/cluster', async (route) => {
+      const response = await route.fetch();
+      const json = await response.json();
+      json.nodes.forEach((node, at) => (node.bill_cents = [350, 760][at] ?? null));
+      await route.fulfill({ response, json });
+    }),
+  );
+  await view.page.locator('#facts', { hasText: 'about $11.10 a month' }).waitFor();
+  assert.deepEqual(view.wrong, []);
+  await closed(view);
+});
+
 const HOSTILE = '<img src=x onerror="alert(1)"><script>alert(2)</script>\u202e"\'&lt;\n';
 
 test('ids and events of any text stay text', async () => {

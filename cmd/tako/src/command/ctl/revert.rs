@@ -43,9 +43,9 @@ const PAGE: usize = 10_000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tako ctl revert --at -10m --prefix users/ --dry-run          show what would change
-  tako ctl revert --at 2026-11-21T17:00:00Z --prefix users/
-  tako ctl revert --at -1h --key config/main --store s3://bucket/c1
+  tako ctl revert --store s3://bucket/c1 --at -10m --prefix users/ --dry-run     show what would change
+  tako ctl revert --store s3://bucket/c1 --at 2026-11-21T17:00:00Z --prefix users/
+  tako ctl revert --store ./var/store --at -1h --key config/main                 for tako cluster
 
 It needs the setting `history`. Values of that time come back as new versions, and keys that had none then are deleted. A
 key that a client writes after the command began keeps that write. If the command is interrupted, repeat it with the same

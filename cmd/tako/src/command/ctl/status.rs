@@ -136,6 +136,11 @@ fn bill_cents(nodes: &[Value]) -> Option<u64> {
     nodes.iter().filter_map(|node| node["bill_cents"].as_u64()).reduce(u64::saturating_add)
 }
 
+fn bill_line(nodes: &[Value]) -> Option<String> {
+    let dollars = bill_cents(nodes)? as f64 / 100.0;
+    Some(format!("store bill: about ${dollars:.2} a month for requests"))
+}
+
 fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[Value]) -> String {
     let config = &document.config;
     let mut text = format!(
@@ -170,11 +175,8 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
     if let Some(why) = coordinator["automatic_move_blocked"].as_str() {
         text.push_str(&format!("\nno automatic move: {why}"));
     }
-    if let Some(cents) = bill_cents(nodes) {
-        text.push_str(&format!(
-            "\nstore bill: about ${:.2} a month for requests",
-            cents as f64 / 100.0
-        ));
+    if let Some(line) = bill_line(nodes) {
+        text.push_str(&format!("\n{line}"));
     }
     let head = ["node", "bucket", "state", "epoch", "parts", "open", "journal", "address"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];
@@ -209,5 +211,16 @@ mod tests {
         assert_eq!(versions(&new("c1"), &nodes), "version 0.2.0 (abcdef0)");
         let mixed = versions(&json!({"id": "c1"}), &nodes);
         assert_eq!(mixed, "versions: 0.1.0 on c1; 0.2.0 (abcdef0) on n1, n2");
+    }
+
+    #[test]
+    fn the_bill_is_the_sum_of_the_nodes_that_have_an_estimate() {
+        let nodes =
+            [json!({"bill_cents": null}), json!({"bill_cents": 350}), json!({"bill_cents": 760})];
+        assert_eq!(bill_line(&nodes[..1]), None);
+        assert_eq!(
+            bill_line(&nodes).as_deref(),
+            Some("store bill: about $11.10 a month for requests")
+        );
     }
 }
