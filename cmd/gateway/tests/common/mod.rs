@@ -163,12 +163,16 @@ impl Place {
         }
     }
 
-    /// Lets the first node read all four partitions, once they have a step.
+    /// Lets the first node take a step of all four partitions, and then read them.
     pub async fn scrub(&self) {
         let (node, partitions) = (&self.nodes[0], (0..4).map(PartitionId).collect());
         let order = ScrubOrder { start: true, partitions, ..ScrubOrder::default() };
         let begun = node.serving.clock().now_micros();
         eventually("all partitions have a step", async || {
+            // Flushed records would wait for `step_interval`.
+            for p in &order.partitions {
+                let _ = node.snapshotter.step_here(*p).await;
+            }
             (0..4).all(|p| node.replica.engine().partition_status(PartitionId(p)).uncovered == 0)
         })
         .await;

@@ -34,7 +34,11 @@ fn tables(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn a_scrub_reads_everything_and_ends_with_7_when_something_rotted() {
-    let cluster = Cluster::started(3);
+    let mut cluster = Cluster::new(3);
+    // The scrub counts the records of tables, which a flushed write would reach only after ten minutes.
+    cluster.more = "step_interval: off\n".to_owned();
+    cluster.configure("1s", 3);
+    cluster.start();
     for n in 0..40 {
         must_put(cluster.proxy, &format!("k{n}"), &"value ".repeat(100));
     }

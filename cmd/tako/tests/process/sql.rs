@@ -237,7 +237,11 @@ fn endless_scripts_delay_no_other_segment_and_end_when_their_clients_leave() {
 
 #[test]
 fn segments_are_whole_after_all_disks_are_lost_under_load() {
-    let mut cluster = Cluster::started(3);
+    let mut cluster = Cluster::new(3);
+    // Flushes and steps take turns, however slowly the machine writes.
+    cluster.more = "step_interval: 2s\n".to_owned();
+    cluster.configure("1s", 3);
+    cluster.start();
     let proxy = cluster.proxy;
     make_accounts(proxy, "bank");
     let script = "UPDATE accounts SET money = money + 1 - 2 * ((id + (SELECT count(*) FROM moves)) % 2); \
