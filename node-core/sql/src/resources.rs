@@ -1,4 +1,4 @@
-//! Layer 4: what the reads, commits and transactions of a process share.
+//! Layer 4: the state that the reads, commits and transactions of a process share.
 
 mod activity;
 

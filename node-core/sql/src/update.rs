@@ -52,7 +52,7 @@ pub(crate) enum Retry {
     Always,
 }
 
-/// What becomes of a head, with the caller's result once that is done.
+/// The caller's decision on a head, with its result once that is carried out.
 pub(crate) enum Decision<T> {
     Keep(T),
     Write(SegmentHead, T),

@@ -19,7 +19,7 @@ use crate::{
 /// example with a full disk.
 const STARTING_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// What the answers of a round allow.
+/// The next move that the answers of a round allow.
 enum RoundOutcome {
     /// The intact replicas have every acknowledged write.
     Enough,

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::engine::StepRecords;
 
-/// What is fixed before a step opens its writer.
+/// The values that are fixed before a step opens its writer.
 #[derive(Clone, Copy)]
 struct StepSetting<'a> {
     p: PartitionId,
@@ -31,7 +31,7 @@ struct StepSetting<'a> {
     changes_kept: Option<Duration>,
 }
 
-/// What a step builds on: the step before, and the tails since.
+/// The sources of a step: the step before, and the tails since.
 struct StepSources {
     base: Meta,
     /// The time just before the tails were pulled.

@@ -1,4 +1,4 @@
-//! What tests need to run a cluster of real processes: ports, a configuration, processes that end with the test,
+//! Helpers for tests that run a cluster of real processes: ports, a configuration, processes that end with the test,
 //! HTTP, waits with a deadline, and an S3 server.
 //!
 //! Called by: `cmd/tako/tests/process`, `tests/chaos`, and the store's tests in `snapshot`. It depends on no crate

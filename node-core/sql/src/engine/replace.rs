@@ -52,7 +52,7 @@ pub struct Changed {
     pub micros: u64,
 }
 
-/// What remains of a change once its head is stored.
+/// The work and the result that a change has left once its head is stored.
 #[derive(Default)]
 struct Aftermath {
     /// The parts that only the old head needed.

@@ -111,7 +111,7 @@ pub(super) async fn body_of(answer: Answer) -> Result<Bytes, Failure> {
     answer.bytes().await.map_err(|error| Failure::unavailable(error.to_string()))
 }
 
-/// What the failure of [`AtUrl::ask`] at one server means for the command.
+/// The command's reaction when [`AtUrl::ask`] fails at one server.
 fn miss(url: &str, error: HttpError) -> Miss {
     let refusal = match error {
         HttpError::Refused(refusal) => refusal,

@@ -35,7 +35,7 @@ struct CloseTimes {
     stop_by: Option<Instant>,
 }
 
-/// What the loop waits for. If several are there, the first in this order is taken.
+/// An event that the loop waits for. If several are there, the first in this order is taken.
 enum SocketEvent {
     Answered(Answer),
     /// The process begins to stop.
