@@ -68,6 +68,9 @@ pub trait SegmentService: Send + Sync {
 
     /// True if a segment that has moved away has an open transaction here, or had a commit within this time.
     fn has_moved_work(&self, client: &QuorumClient, within: Duration) -> bool;
+
+    /// True for a call that would begin a script or a transaction on a segment that has moved away.
+    fn begins_moved_work(&self, client: &QuorumClient, call: &[u8]) -> bool;
 }
 
 /// Answers the RPC requests of other processes; see the module.
@@ -147,6 +150,14 @@ impl Dispatcher {
                 .segments
                 .as_ref()
                 .is_some_and(|it| it.has_moved_work(&self.quorum_client, QUIET))
+    }
+
+    /// True if the caller would not have sent this request here under this node's configuration.
+    fn is_misdirected(&self, request: &Request) -> bool {
+        let (Request::Segment { call, .. }, Some(segments)) = (request, &self.segments) else {
+            return false;
+        };
+        segments.begins_moved_work(&self.quorum_client, call)
     }
 
     /// Counts a call that runs SQL or a conditional write; `None` if this node does not serve.
@@ -323,6 +334,9 @@ impl Service for Dispatcher {
                 if head.epoch > own {
                     // This call need not wait, but the newer configuration should be fetched at once.
                     self.look.notify_one();
+                }
+                if head.epoch < own && self.is_misdirected(&request) {
+                    return Err(RpcError::stale_epoch(own));
                 }
                 if class != RequestClass::Background {
                     let _share = peer_memory::share_of(self.replica.engine().budget(), &request)?;

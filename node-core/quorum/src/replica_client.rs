@@ -4,6 +4,7 @@
 //! refusal names the newer epoch.
 //! - [`ReplicaClient::call`] is for requests that mean the same under any configuration. It fetches
 //!   the newer configuration and sends the request again.
+//! - [`ReplicaClient::call_reader`] does the same, but only while that configuration has the node among a key's readers.
 //! - [`ReplicaClient::call_under`] is for a part of a client's request, which one configuration governs from
 //!   beginning to end. It sends once. `replication/request_context.rs` decides what a refusal means.
 //!
@@ -21,7 +22,7 @@ use futures::future::BoxFuture;
 use tako_budget::Budget;
 use tako_flatbuf::{Callee, Peers, Request, RequestClass, Response, RpcError};
 use tako_types::{
-    ClusterId, ErrorKind, Incarnation, NodeId, config::Published, limits::CALL_DEADLINE,
+    ClusterId, ErrorKind, Incarnation, NodeId, StoredKey, config::Published, limits::CALL_DEADLINE,
 };
 use tokio::time::Instant;
 
@@ -176,16 +177,42 @@ impl ReplicaClient {
         deadline: Duration,
         request: Request,
     ) -> Result<Response, RpcError> {
+        self.call_reader(node, None, deadline, request).await
+    }
+
+    /// [`Self::call`] for work that belongs at a replica from which `key` is read. A node that has lost the key in a
+    /// move never gets it under a configuration that says so, however old the one was by which the caller chose it.
+    /// Without a key, any node may get it.
+    ///
+    /// # Errors
+    /// Those of [`Self::call`]; one that did nothing if the key has moved.
+    pub async fn call_reader(
+        &self,
+        node: &NodeId,
+        key: Option<&StoredKey>,
+        deadline: Duration,
+        request: Request,
+    ) -> Result<Response, RpcError> {
         if let Some(local) = self.local_as(node) {
             return in_time(deadline, local.call(request)).await;
         }
-        let first = self.remote(&self.config.current(), node, deadline, &request).await;
-        match first {
+        let send = || async {
+            let current = self.config.current();
+            let placement =
+                key.map(|key| current.placement(key.partition(current.partitions_log2())));
+            if placement.is_some_and(|it| !it.read.nodes.contains(node)) {
+                return Err(RpcError::nothing_done(format!(
+                    "the data have moved away from {node}"
+                )));
+            }
+            self.remote(&current, node, deadline, &request).await
+        };
+        match send().await {
             Err(error) if error.kind == ErrorKind::StaleEpoch => {
                 if error.detail > self.config.epoch().number {
                     self.fetch_configuration(node).await;
                 }
-                self.remote(&self.config.current(), node, deadline, &request).await
+                send().await
             }
             answer => answer,
         }

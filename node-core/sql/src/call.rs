@@ -110,6 +110,22 @@ impl Call {
         self.condition.is_some() || matches!(self.change.as_deref(), Some((_, HeadChange::If(..))))
     }
 
+    /// The id of the segment that it concerns; empty for a task.
+    fn segment(&self) -> &str {
+        match self {
+            Self { pipeline: Some(call), .. } => &call.segment,
+            Self { condition: Some(condition), .. } => &condition.0,
+            Self { change: Some(change), .. } => &change.0,
+            Self { segment, .. } => segment,
+        }
+    }
+
+    /// True if it continues a transaction or an answer, which only the node that began it can do.
+    fn continues(&self) -> bool {
+        self.cursor.is_some()
+            || self.pipeline.as_ref().is_some_and(|call| call.pipeline.baton.node().is_some())
+    }
+
     /// A call that does nothing yet.
     fn of(id: &SegmentId) -> Self {
         Self { segment: id.as_str().to_owned(), ..Self::default() }

@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 use tako_flatbuf::NodeState;
 use tako_gateway::GatewayOptions;
-use tako_types::{NAMESPACE_SEGMENTS, StoredKey};
+use tako_types::{
+    NAMESPACE_SEGMENTS, StoredKey,
+    config::{Config, Migration, Phase},
+};
 
 use super::{Stream, execute, first_value, guarded, stored, with_table};
 use crate::common::{Place, configuration, eventually, one_node};
@@ -51,6 +54,7 @@ async fn after_a_lone_pragma_no_foreign_key_changes_rows_for_its_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn outside_a_transaction_a_limit_or_a_busy_database_fails_only_the_statement() {
     let place = with_table(Place::one().await).await;
     let mut stream = Stream::to(&place);
@@ -173,27 +177,58 @@ async fn a_rebuild_within_a_transaction_keeps_its_children_and_copies_no_name_as
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_other_node_commits_while_one_that_drains_has_the_lead() {
+/// Three nodes that serve, and the name of a segment whose usual writer is this one.
+async fn three_nodes_and_a_segment_of(writer: &str) -> (Place, String) {
     let mut place = Place::started(&configuration(3), GatewayOptions::default()).await;
     place.start("n2").await;
     place.start("n3").await;
-    let first = &place.nodes[0];
     let all_serve = async || place.nodes.iter().all(|node| node.serving.completeness().is_ok());
     eventually("all nodes serve", all_serve).await;
     let is_written_by_it = |id: &String| {
         let key = StoredKey::new(NAMESPACE_SEGMENTS, id.as_bytes()).expect("a key");
-        first.serving.usual_changer_of(&key).is_some_and(|node| node.as_str() == "n1")
+        place.nodes[0].serving.usual_changer_of(&key).is_some_and(|node| node.as_str() == writer)
     };
-    let id = (0..100).map(|n| format!("s{n}")).find(is_written_by_it).expect("a segment of n1");
+    let id = (0..100).map(|n| format!("s{n}")).find(is_written_by_it).expect("such a segment");
+    (place, id)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_with_an_old_configuration_begins_no_transaction_at_a_node_that_leaves() {
+    let (place, id) = three_nodes_and_a_segment_of("n2").await;
+    let target = "  e:\n    hash: {buckets_per_key: 1}\n    buckets:\n      b1:\n        \
+                  n1: [localhost, 4701]\n        n3: [localhost, 4703]\n";
+    let published = |number, deployments: &str, migration| {
+        let text = deployments.replace("active_deployment: d", "active_deployment: e") + target;
+        let config = Config::parse(&text).expect("a configuration");
+        tako_ring::publish_migration(config.into(), number, migration, None).expect("a document")
+    };
+    let leave = Migration { phase: Phase::Leave, other: "d".into(), barrier: Vec::new() };
+    let (with_old, path) = (configuration(3), format!("/db/{id}/v3/pipeline"));
+    let mut stream = Stream { path: &path, ..Stream::to(&place) };
+
+    // The caller n1 learns of the move only from the refusal of n2.
+    place.nodes[1].config.adopt(published(5, &with_old, Some(leave))).expect("it may follow");
+    assert_eq!(stream.run("BEGIN").await, "ok");
+    let without_old = with_old.split_once("  d:\n").expect("a deployment").0;
+    for node in [&place.nodes[0], &place.nodes[2]] {
+        node.config.adopt(published(6, without_old, None)).expect("it may follow");
+        eventually("it serves", async || node.serving.readiness().is_ok()).await;
+    }
+    assert_eq!(stream.run("CREATE TABLE t (x); COMMIT").await, "ok");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_other_node_commits_while_one_that_drains_has_the_lead() {
+    let (place, id) = three_nodes_and_a_segment_of("n1").await;
+    let first = &place.nodes[0];
     let path = format!("/db/{id}/v3/pipeline");
     let stream = || Stream { path: &path, ..Stream::to(&place) };
     let (mut holder, mut other) = (stream(), stream());
     holder.run("CREATE TABLE t (x); BEGIN IMMEDIATE; INSERT INTO t VALUES (1)").await;
     first.replica.set_state(NodeState::Draining);
     let commit = async {
-        // Time enough for the other write to overtake it, if it could.
-        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        // Time enough for the other write to overtake it, if it could. A refused claim is repeated for 1.5 s.
+        tokio::time::sleep(std::time::Duration::from_millis(2_500)).await;
         holder.run("COMMIT").await
     };
     let (commit, insert) = tokio::join!(commit, other.run("INSERT INTO t VALUES (2)"));

@@ -168,6 +168,26 @@ async fn a_stopping_server_lets_an_open_transaction_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_server_refuses_new_transactions_of_a_socket_that_always_has_one() {
+    let place = with_table(Place::one().await).await;
+    let mut socket = Socket::greeted(&place, "").await;
+    let (mut open, mut next) = (1, 2);
+    socket.run(open, "BEGIN").await;
+    place.shutdown.cancel();
+    let refusal = loop {
+        match socket.run(next, "BEGIN").await {
+            begun if begun == "ok" => assert_eq!(socket.run(open, "COMMIT").await, "ok"),
+            refusal => break refusal,
+        }
+        (open, next) = (next, open);
+    };
+    assert_eq!(refusal, "UNAVAILABLE");
+    assert_eq!(socket.run(open, "INSERT INTO t VALUES (1)").await, "ok");
+    assert_eq!(socket.request(open, execute("COMMIT")).await["type"], "response_ok");
+    assert_eq!(socket.next().await, "the server stops");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_close_frame_is_answered() {
     let place = Place::one().await;
     let Socket(mut socket) = Socket::greeted(&place, "").await;

@@ -5,6 +5,7 @@
 
 mod past;
 mod rolling;
+mod traffic;
 
 use std::{fs, path::Path, process::Command};
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Call,
     router::Router,
-    sender::{START, Ticket, call_while_live},
+    sender::{START, Ticket, call_while_live, candidates},
 };
 use crate::{
     base::{ErrorCode, SegmentId, StreamError, deadline},
@@ -29,8 +29,8 @@ const STOPS: &str = "this node stops";
 /// The request, within a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct PipelineCall {
-    segment: String,
-    pipeline: Pipeline,
+    pub(super) segment: String,
+    pub(super) pipeline: Pipeline,
 }
 
 /// The answer. The lines of all results follow each other in its body.
@@ -54,9 +54,10 @@ impl Router {
         pipeline: Pipeline,
     ) -> Result<PipelineResult, StreamError> {
         let holder = pipeline.baton.node().cloned();
-        let nodes = holder.clone().map_or_else(|| client.changers_of(&id.key()), |node| vec![node]);
+        let key = id.key();
+        let others = holder.is_none().then(|| candidates(client, &key));
         let mut reason = "no node serves this database now".to_owned();
-        for node in nodes {
+        for node in holder.clone().into_iter().chain(others.into_iter().flatten()) {
             if client.replica_client().is_local(&node) && self.runs_sql() {
                 if self.streams.table.passes_on(&pipeline) {
                     continue;
@@ -140,14 +141,16 @@ async fn call(
 ) -> Result<Result<PipelineResult, StreamError>, RpcError> {
     let mut ticket =
         Ticket { client: client.clone(), node: node.clone(), number: Some(rand::random()) };
+    // An open transaction stays at its node, also while its segment moves.
+    let key = pipeline.baton.node().is_none().then(|| id.key());
     let pipeline = Some(Box::new(PipelineCall {
         segment: id.as_str().to_owned(),
         pipeline: pipeline.clone(),
     }));
     let call = Call { pipeline, ticket: ticket.number, ..Call::default() }.encode();
     let request = Request::Segment { partition: PartitionId(0), call, body: Bytes::new() };
-    let response =
-        call_while_live(client, node, 2 * deadline(client) + START + REQUEST_TIME, request).await?;
+    let time = 2 * deadline(client) + START + REQUEST_TIME;
+    let response = call_while_live(client, node, key.as_ref(), time, request).await?;
     ticket.number = None;
     let malformed = || RpcError::new(ErrorKind::Internal, "the answer cannot be read");
     let Response::Segment { answer, mut body } = response else { return Err(malformed()) };

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use tako_flatbuf::{Request, Response, RpcError};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::Script;
-use tako_types::{ErrorKind, NodeId, PartitionId, Version};
+use tako_types::{ErrorKind, NodeId, PartitionId, StoredKey, Version};
 use tokio::{sync::mpsc, time::sleep};
 
 use super::{Call, Reply, Task, router::Router};
@@ -94,16 +94,17 @@ impl Router {
         let is_read_only = call.script.is_read_only;
         let time = deadline(client) + START + Duration::from_millis(call.script.time_millis);
         let replica_client = client.replica_client();
-        let partition = id.key().partition(replica_client.config.current().partitions_log2());
+        let key = id.key();
+        let partition = key.partition(replica_client.config.current().partitions_log2());
         let mut last = SegmentError::Unavailable("no node serves this segment now".into());
-        for node in client.changers_of(&id.key()) {
+        for node in candidates(client, &key) {
             if replica_client.is_local(&node) && self.runs_sql() {
                 return self.run_here(client, id, call, &body).await;
             }
             let sent = call.encode();
             let request = Request::Segment { partition, call: sent, body: body.clone() };
             let ticket = Ticket { client: client.clone(), node: node.clone(), number: call.ticket };
-            match call_while_live(client, &node, time, request).await {
+            match call_while_live(client, &node, Some(&key), time, request).await {
                 Ok(Response::Segment { answer, body }) => {
                     return Self::read_reply(ticket, call, &answer, body);
                 }
@@ -178,7 +179,7 @@ pub(super) async fn send_task(
     let call = Call { task: Some(task), ..Call::default() };
     let call = call.encode();
     let request = Request::Segment { partition: PartitionId(0), call, body: Bytes::new() };
-    match call_while_live(client, node, 2 * deadline(client) + START, request).await {
+    match call_while_live(client, node, None, 2 * deadline(client) + START, request).await {
         Ok(Response::Segment { answer, body }) => Ok((answer, body)),
         Ok(_) => Err(SegmentError::Unavailable("unexpected type of answer".into())),
         Err(error) => Err(SegmentError::Unavailable(error.message)),
@@ -201,7 +202,7 @@ async fn fetch_pages(
         let sent = call.encode();
         let request =
             Request::Segment { partition: PartitionId(0), call: sent, body: Bytes::new() };
-        let answer = call_while_live(client, node, call.cursor_life(), request).await;
+        let answer = call_while_live(client, node, None, call.cursor_life(), request).await;
         let Response::Segment { answer, body } = answer.map_err(SegmentError::of_call)? else {
             return Err(SegmentError::Unavailable("unexpected type of answer".into()));
         };
@@ -216,11 +217,25 @@ async fn fetch_pages(
     Ok(())
 }
 
+/// The nodes that may run a new request for a segment's key, in the order in which they are asked. Each is chosen
+/// when the one before has refused, because a refusal may bring a newer configuration.
+pub(super) fn candidates(client: &QuorumClient, key: &StoredKey) -> impl Iterator<Item = NodeId> {
+    let mut asked = Vec::new();
+    std::iter::from_fn(move || {
+        let node = client.changers_of(key).into_iter().find(|node| !asked.contains(node))?;
+        asked.push(node.clone());
+        Some(node)
+    })
+}
+
 /// Calls a node, but gives up when the node stops answering other calls too. A script may run for long. With the
 /// deadline alone, clients of a dead machine would wait for all of it.
+///
+/// A new request names its segment's `key`, so that it does not begin at a node that the segment has left.
 pub(super) async fn call_while_live(
     client: &QuorumClient,
     node: &NodeId,
+    key: Option<&StoredKey>,
     deadline: Duration,
     request: Request,
 ) -> Result<Response, RpcError> {
@@ -237,7 +252,7 @@ pub(super) async fn call_while_live(
     tokio::select! {
         biased;
         // A node that refuses may have begun to drain.
-        answer = replica_client.call(node, deadline, request) => answer.inspect_err(|_| replica_client.membership.doubt(node)),
+        answer = replica_client.call_reader(node, key, deadline, request) => answer.inspect_err(|_| replica_client.membership.doubt(node)),
         () = silent => Err(RpcError::new(ErrorKind::Unavailable, format!("{node} stopped answering"))),
     }
 }

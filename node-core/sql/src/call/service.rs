@@ -145,6 +145,11 @@ impl Router {
     }
 }
 
+/// True if the configuration in force sends the segment's requests to other nodes than this one.
+fn is_elsewhere(client: &QuorumClient, id: &SegmentId) -> bool {
+    !client.changers_of(&id.key()).contains(&client.replica_client().me)
+}
+
 /// Answers the requests of other processes.
 pub(crate) struct Service(pub(crate) Arc<Router>);
 
@@ -156,13 +161,15 @@ impl SegmentService for Service {
 
     /// True if this node has an open transaction or recent commits of a segment whose requests now go to other nodes.
     fn has_moved_work(&self, client: &QuorumClient, within: Duration) -> bool {
-        let (replicas, mut ids) = (client.replica_client(), self.0.streams.table.segments());
-        let current = replicas.config.current();
+        let mut ids = self.0.streams.table.segments();
         ids.extend(self.0.engine.writers.written_within(within));
-        let readers = |id: &SegmentId| {
-            &current.placement(id.key().partition(current.partitions_log2())).read.nodes
-        };
-        ids.iter().any(|id| !readers(id).contains(&replicas.me))
+        ids.iter().any(|id| is_elsewhere(client, id))
+    }
+
+    fn begins_moved_work(&self, client: &QuorumClient, call: &[u8]) -> bool {
+        let call = serde_json::from_slice::<Call>(call).ok().filter(|call| !call.continues());
+        let id = call.and_then(|call| SegmentId::new(call.segment().as_bytes()).ok());
+        id.is_some_and(|id| is_elsewhere(client, &id))
     }
 
     fn on_part<'a>(
@@ -217,10 +224,8 @@ impl SegmentService for Service {
                 return answer
                     .unwrap_or_else(|| Err(RpcError::new(ErrorKind::Closed, "it was cancelled")));
             }
-            let segment = call.change.as_ref().map_or(&call.segment, |change| &change.0);
-            let segment = call.condition.as_ref().map_or(segment, |condition| &condition.0);
-            let id =
-                SegmentId::new(segment.as_bytes()).map_err(|error| invalid(error.to_string()))?;
+            let id = SegmentId::new(call.segment().as_bytes())
+                .map_err(|error| invalid(error.to_string()))?;
             let answer =
                 cancelled.run_until_cancelled(self.0.answer(client, &id, call, &body)).await;
             let answer =

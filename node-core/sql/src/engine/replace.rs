@@ -153,7 +153,10 @@ impl Engine {
                 }
                 self.writers.turn_for_head(client, id).await.map(Some)
             };
-            let update = self.resources.heads.update(client, id, Retry::IfLost);
+            // A mark that is set twice only moves to the present.
+            let is_mark = matches!(change, HeadChange::Mark(_));
+            let retry = if is_mark { Retry::IfUnknown } else { Retry::IfLost };
+            let update = self.resources.heads.update(client, id, retry);
             let Updated { result, written } = update.run_in_turn(decide, take_turn).await?;
             let Some(WrittenHead { version, .. }) = written else { return Ok(Changed::default()) };
             delete_leftovers(client, id, result.leftovers).await;

@@ -144,6 +144,16 @@ impl StepCondition {
 }
 
 impl Step {
+    /// True if these steps begin a transaction, and do not commit it.
+    #[must_use]
+    pub fn leave_a_transaction(steps: &[Self]) -> bool {
+        steps.iter().fold(false, |is_open, step| match step.kind() {
+            Some(StatementKind::Begin(_) | StatementKind::Savepoint) => true,
+            Some(StatementKind::Commit) => false,
+            _ => is_open,
+        })
+    }
+
     pub(super) fn kind(&self) -> Option<StatementKind> {
         match &self.action {
             Action::Run(statement) => Some(StatementKind::of(statement)),

@@ -97,14 +97,6 @@ impl World {
         self.nodes().into_iter().map(|(id, _)| id).chain(proxies).collect()
     }
 
-    /// The processes behind the load balancer. An operator takes nodes out before a move closes their ports.
-    fn behind_balancer(&self) -> Vec<String> {
-        match self.published().migration {
-            Some(_) => self.processes().split_off(self.scenario().nodes),
-            None => self.in_service(),
-        }
-    }
-
     async fn change_something(&self, shared: &Shared, chance: &mut Chance) -> Result<(), String> {
         let (nodes, published) = (self.scenario().nodes, self.published());
         let mut sets = published.partitions().flat_map(|p| published.placement(p).write_sets());
@@ -166,7 +158,7 @@ impl Client<'_> {
         let mut answer = Value::Null;
         for sql in statements {
             sleep(self.chance.time(Duration::ZERO, Duration::from_millis(300))).await;
-            let mut processes = self.world.behind_balancer();
+            let mut processes = self.world.in_service();
             processes.retain(|process| !self.shared.away.lock().contains(process));
             let process = self.chance.pick(&processes);
             let requests = json!([{"type": "execute", "stmt": {"sql": sql}}]);

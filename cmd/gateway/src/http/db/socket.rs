@@ -34,7 +34,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{
     metered::Metered,
-    stream::{Answer, Work},
+    stream::{Answer, Transactions, Work},
 };
 use super::{Database, REQUEST_BYTES_MAX, failure::Failure, plan::StoredSql};
 use crate::{access::Grant, http::Problem, server::Takeover};
@@ -63,8 +63,7 @@ struct Socket {
     pending: Arc<Semaphore>,
     answers: mpsc::UnboundedSender<Answer>,
     tasks: TaskTracker,
-    /// Counts the streams with an open transaction.
-    transactions: TaskTracker,
+    transactions: Transactions,
 }
 
 /// The result of the client's last `hello`.
@@ -144,7 +143,7 @@ async fn serve(database: Database, io: Metered, stop: &CancellationToken) {
         pending: Arc::new(Semaphore::new(REQUEST_BYTES_MAX)),
         answers,
         tasks: TaskTracker::new(),
-        transactions: TaskTracker::new(),
+        transactions: Transactions::default(),
         lone_pragma: None,
     };
     let Err((code, reason)) = socket.exchange(&mut wire, &mut answered, stop).await;

@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -14,7 +14,12 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tako_types::{Clock as _, SystemClock};
 
-use super::{WITH_JOINED, in_three_buckets, past::changes_since, sql};
+use super::{
+    WITH_JOINED, in_three_buckets,
+    past::changes_since,
+    sql,
+    traffic::{Failure, Traffic},
+};
 use crate::{
     automatic::must_have,
     support::{Cluster, http, json, lives, must_be_ready, must_get, must_put, signal, wait_for},
@@ -38,6 +43,8 @@ const UPGRADED: usize = ORDER.len() - 1;
 enum Moment {
     /// All processes run the old release, and no round has begun.
     Started,
+    /// The process of this round is about to be stopped.
+    Stopping(usize),
     /// The process of this round has ended.
     Down(usize),
     /// It serves again, with the other release.
@@ -79,6 +86,7 @@ fn roll(cluster: &mut Cluster, old: &Path, mut check: impl FnMut(&Cluster, Momen
     let back = ORDER.iter().rev().map(|process| (process, &old));
     for (round, (&(role, id), program)) in forth.chain(back).enumerate() {
         let pid = pids.get(id).copied().or_else(|| cluster.pid(id)).expect("it runs");
+        check(cluster, Moment::Stopping(round));
         // One joined node hands its partitions over and joins anew; the other comes back to its place.
         signal(pid, if id == "b" { Signal::KILL } else { Signal::TERM });
         wait_for(&format!("the end of {id}"), || (!lives(pid)).then_some(()));
@@ -111,6 +119,62 @@ fn roll(cluster: &mut Cluster, old: &Path, mut check: impl FnMut(&Cluster, Momen
     }
     assert_eq!(sql(cluster.proxy, "ledger", None, "PRAGMA integrity_check"), Some(json!([["ok"]])));
     cluster.must_order(&["ctl", "scrub"]);
+}
+
+/// The id of the process that a round replaces.
+fn replaced_in(round: usize) -> &'static str {
+    ORDER[if round <= UPGRADED { round } else { 2 * UPGRADED + 1 - round }].1
+}
+
+/// [`roll`] under short transactions, as an operator with a load balancer does it. Returns those that failed.
+fn roll_under_transactions(old: &Path) -> Vec<Failure> {
+    let mut cluster = in_three_buckets();
+    let mut traffic = None;
+    roll(&mut cluster, old, |cluster, moment| {
+        let traffic = traffic.get_or_insert_with(|| Traffic::start(ports(cluster)));
+        match moment {
+            Moment::Stopping(round) => {
+                let others = ports(cluster).into_iter().zip(["n1", "n2", "n3", "p1"]);
+                let others = others.filter(|(_, id)| *id != replaced_in(round));
+                traffic.direct(round, others.map(|(port, _)| port).collect());
+            }
+            Moment::Up(round) => {
+                let all = || http("GET", cluster.proxy, "/readyz?replicas=all", b"").ok();
+                wait_for("all replicas", || all().filter(|(status, _)| *status == 200));
+                traffic.direct(round, ports(cluster));
+            }
+            Moment::Started | Moment::Down(_) => {}
+        }
+        traffic.await_commits();
+    });
+    traffic.expect("it has started").finish(cluster.proxy)
+}
+
+#[test]
+#[ignore = "long: .ci/run upgrade"]
+fn no_short_transaction_fails_while_each_process_is_replaced_in_order() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let copy = folder.path().join("tako");
+    fs::copy(env!("CARGO_BIN_EXE_tako"), &copy).expect("a copy");
+    let mut failures = roll_under_transactions(&copy);
+    // That node is killed.
+    failures.retain(|it| replaced_in(it.round) != "b");
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+/// Nodes of that release ask nobody for the lead, and close under running calls. So some transactions fail.
+#[test]
+#[ignore = "needs the program of bd672cbe: .ci/run upgrade"]
+fn each_transaction_has_a_true_answer_in_a_roll_from_the_last_release_and_back() {
+    let failures = roll_under_transactions(&program_of("bd672cbe"));
+    let known = ["SQLITE_BUSY", "TRANSACTION_LOST", "STREAM_EXPIRED", "OUTCOME_UNKNOWN"];
+    for Failure { round, code, statement, answer, .. } in failures {
+        assert!(known.contains(&&*code), "{statement} in round {round}: {answer}");
+        assert!(
+            !["p1", "c1"].contains(&replaced_in(round)),
+            "{statement} in round {round}: {answer}"
+        );
+    }
 }
 
 /// Runs a statement of a stream, and replaces its baton. Returns the first value, or `None` after any failure.
@@ -173,7 +237,7 @@ fn a_cluster_with_log_history_and_feed_rolls_from_the_last_release_and_back() {
             sql(cluster.proxy, "streams", Some("create"), "CREATE TABLE t (n INTEGER PRIMARY KEY)");
             execute(cluster.proxy, &mut baton, "PRAGMA foreign_keys = OFF").expect("a setting");
         }
-        Moment::Down(_) => {}
+        Moment::Stopping(_) | Moment::Down(_) => {}
         Moment::Up(round) => {
             must_put(cluster.proxy, "round", &round.to_string());
             rows(cluster.proxy, &format!("/segments/ledger?mark=round-{round}"), "");

@@ -26,6 +26,9 @@ use crate::share::{BUSY, Lag};
 /// Interval of pings on an idle socket. They keep load balancers from closing it, and find clients that are gone.
 const PING: Duration = Duration::from_secs(30);
 
+/// Time for which a process that stops waits for a moment without a transaction. Then it lets no further one begin.
+const GRACE: Duration = Duration::from_secs(2);
+
 /// The times at which a socket is closed.
 #[derive(Clone, Copy)]
 struct CloseTimes {
@@ -40,6 +43,8 @@ enum SocketEvent {
     Answered(Answer),
     /// The process begins to stop.
     Stopping,
+    /// The [`GRACE`] is over.
+    GraceIsOver,
     /// One of the [`CloseTimes`] has come.
     TimeIsUp,
     /// `None` at the end of the connection.
@@ -70,7 +75,11 @@ impl Socket {
             let (message, _memory) = match self.next_event(wire, answered, stop, times).await {
                 SocketEvent::Answered(answer) => answer.into_message(),
                 SocketEvent::Stopping => {
-                    times.stop_by = Some(Instant::now() + FINISH);
+                    times.stop_by = Some(Instant::now() + GRACE + FINISH);
+                    continue;
+                }
+                SocketEvent::GraceIsOver => {
+                    self.transactions.last.cancel();
                     continue;
                 }
                 SocketEvent::TimeIsUp => return Err(times.closing()),
@@ -97,7 +106,7 @@ impl Socket {
     /// True if all requests are answered, and no transaction is open.
     fn has_finished(&self) -> bool {
         let is_idle = self.pending.available_permits() == REQUEST_BYTES_MAX;
-        is_idle && self.transactions.is_empty()
+        is_idle && self.transactions.open.is_empty()
     }
 
     /// Answers come first, because sending them frees memory. While the process stops, requests are read only as long as
@@ -110,13 +119,16 @@ impl Socket {
         CloseTimes { hello_by, stop_by }: CloseTimes,
     ) -> SocketEvent {
         let has_room = STREAM_BYTES <= self.pending.available_permits();
-        let reads = has_room && (stop_by.is_none() || !self.transactions.is_empty());
+        let reads = has_room && (stop_by.is_none() || !self.transactions.open.is_empty());
         let has_limit = stop_by.is_some() || !self.login.is_admitted();
+        let grace_end =
+            stop_by.filter(|_| !self.transactions.last.is_cancelled()).map(|by| by - FINISH);
         let budget = self.database.gateway.budget();
         tokio::select! {
             biased;
             Some(answer) = answered.recv() => SocketEvent::Answered(answer),
             () = stop.cancelled(), if stop_by.is_none() => SocketEvent::Stopping,
+            () = sleep_until(grace_end.unwrap_or(hello_by)), if grace_end.is_some() => SocketEvent::GraceIsOver,
             () = sleep_until(stop_by.unwrap_or(hello_by)), if has_limit => SocketEvent::TimeIsUp,
             received = wire.next(), if reads => SocketEvent::Received(received),
             () = Lag::default().is_in_the_way(budget) => SocketEvent::MemoryIsShort,
@@ -153,7 +165,9 @@ impl Socket {
 
 impl CloseTimes {
     fn closing(self) -> Closing {
-        let reason = if self.stop_by.is_some() { "the server stops" } else { "no hello came" };
+        // Another text than after an orderly end, by which clients know that no unanswered request has run.
+        let cut = "the server has stopped with requests or transactions open";
+        let reason = if self.stop_by.is_some() { cut } else { "no hello came" };
         (CloseCode::Away, reason.into())
     }
 }

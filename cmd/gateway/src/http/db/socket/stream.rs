@@ -6,11 +6,11 @@ use std::borrow::Cow;
 
 use bytes::{Buf as _, Bytes};
 use tako_node_core::budget::Share;
-use tako_segments::{Baton, ErrorCode, StepResult, StreamError};
+use tako_segments::{Baton, ErrorCode, Step, StepResult, StreamError};
 use tako_telemetry::{Active, entered, telling};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_tungstenite::tungstenite::Message;
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::super::{
     Database,
@@ -58,8 +58,17 @@ pub(super) struct RequestMemory {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
+/// The open transactions of a socket's streams.
+#[derive(Clone, Default)]
+pub(super) struct Transactions {
+    pub(super) open: TaskTracker,
+    /// Cancelled when no further one may begin.
+    pub(super) last: CancellationToken,
+}
+
 struct Stream {
     database: Database,
+    transactions: Transactions,
     /// The error once the stream has ended.
     baton: Result<Baton, Failure>,
     /// The token of the last request.
@@ -117,17 +126,17 @@ pub(super) async fn serve(
     database: Database,
     mut orders: mpsc::UnboundedReceiver<Work>,
     answers: mpsc::UnboundedSender<Answer>,
-    transactions: TaskTracker,
+    transactions: Transactions,
 ) {
-    let mut stream =
-        Stream { database, baton: Ok(Baton::fresh()), grant: None, cursor: Err(not_open()) };
+    let (baton, cursor) = (Ok(Baton::fresh()), Err(not_open()));
+    let mut stream = Stream { database, transactions, baton, grant: None, cursor };
     let all = async {
         let mut open = None;
         while let Some(Work { id, grant, order, mut share, permit }) = orders.recv().await {
             stream.grant = grant;
             let response = Box::pin(stream.carry_out(order, &mut share)).await;
             let is_open = stream.baton.as_ref().is_ok_and(|baton| baton.node().is_some());
-            open = is_open.then(|| open.take().unwrap_or_else(|| transactions.token()));
+            open = is_open.then(|| open.take().unwrap_or_else(|| stream.transactions.open.token()));
             let json = stream.database.json();
             let memory = RequestMemory { _share: share, _permit: permit };
             let _ = answers.send(Answer::of(json, id, response, memory));
@@ -175,7 +184,13 @@ impl Stream {
 
     /// Runs steps, and grows `share` to the memory of their answer.
     async fn run(&mut self, plan: Plan, share: &mut Share) -> Result<Vec<StepResult>, Failure> {
-        let ran = self.database.run(self.grant.as_ref(), self.baton.clone()?, plan.steps, false);
+        let baton = self.baton.clone()?;
+        let is_late = self.transactions.last.is_cancelled() && baton.node().is_none();
+        if is_late && Step::leave_a_transaction(&plan.steps) {
+            let text = "the server stops, and begins no transaction; retry";
+            return Err(self.end(ErrorCode::Unavailable.with(text).into()).await);
+        }
+        let ran = self.database.run(self.grant.as_ref(), baton, plan.steps, false);
         let span = entered(None, || Some(Cow::Borrowed("WebSocket /db/{key}")));
         let ran = match telling(span, ran, tell).await {
             Ok(ran) => ran,
