@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
-use tako_flatbuf::{NodeState, Record, RecordHead};
+use tako_flatbuf::{ChangesQuery, FeedPosition, NodeState, Record, RecordHead};
 use tako_node_core::{
     engine::Intent,
     node::{Node, NodeOptions},
     replication::{FeedError, Watcher},
 };
-use tako_types::{Kind, NAMESPACE_VALUES, PartitionId, Version};
+use tako_types::{Kind, Lsn, NAMESPACE_VALUES, PartitionId, Version};
 use tokio_util::sync::CancellationToken;
 
 use crate::common::{Cluster, eventually, get, key, one_bucket, put, tombstone};
@@ -95,6 +95,28 @@ async fn a_write_that_the_source_missed_comes_with_its_step() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_of_a_step_is_skipped_only_below_the_end_of_a_complete_reading() {
+    let cluster = started("1d").await;
+    let changes = async |at, limit| {
+        let (name, wait) = (bytes::Bytes::new(), Duration::ZERO);
+        let query = ChangesQuery { positions: vec![(P, at)], name, limit, wait };
+        cluster.node("n1").replica.engine().changes(query).await.expect("an answer")
+    };
+    store_at(&cluster, &THREE, "other").await;
+    step(&cluster, "n1").await;
+    let now = changes(FeedPosition::default(), 0).await.positions[0].1;
+    let complete = changes(now, 100).await.positions[0].1;
+    store_at(&cluster, &THREE, "k").await;
+    step(&cluster, "n1").await;
+    // A reading that was cut short has passed the entry, which may have made way for a later one then.
+    let passed = Lsn(complete.read.0 + 100);
+    let keys = changes(FeedPosition { read: passed, ..complete }, 100).await.keys;
+    assert_eq!(Vec::from_iter(keys.into_iter().map(|(key, _)| key)), [key("k")]);
+    let skipping = FeedPosition { read: passed, complete: passed, ..complete };
+    assert_eq!(changes(skipping, 100).await.keys, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_quorum_has_what_a_cursor_has_passed() {
     let mut cluster = started("1d").await;
     store_at(&cluster, &["n1"], "k1").await;
@@ -125,6 +147,7 @@ async fn the_old_value_of_a_source_that_was_away_is_reported_as_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn an_entry_that_made_way_during_a_long_tail_is_not_taken_for_reported() {
     let mut cluster = started("1d").await;
     store_at(&cluster, &THREE, "other").await;
@@ -149,6 +172,7 @@ async fn an_entry_that_made_way_during_a_long_tail_is_not_taken_for_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn waiting_watchers_get_their_own_keys_and_cost_no_store_request() {
     let cluster = started("1d").await;
     store_at(&cluster, &THREE, "other").await;
@@ -247,7 +271,10 @@ async fn a_cursor_survives_one_lost_disk_while_another_node_is_slow_to_start() {
     cluster.nodes.insert("n3".to_owned(), n3);
     let engine = cluster.start("n1").await.replica.engine().clone();
     eventually("n1 has the tail of n3", async || engine.partition_status(P).uncovered == 1).await;
+    // Time enough for n1 to go on without n3, if it would.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(cluster.state("n3"), NodeState::Starting);
+    assert_ne!(cluster.state("n1"), NodeState::Serving);
     faults.clear();
     for node in THREE {
         cluster.serves(node).await;

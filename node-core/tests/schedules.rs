@@ -403,6 +403,13 @@ async fn a_tombstone_is_kept_until_its_grace_is_over() {
     for (due, goes) in [(u64::MAX / 2, false), (1, true)] {
         let alone = Alone::of(1);
         deleted(&alone, due).await;
+        // A row that is due makes the step look at the others.
+        let (mut writer, dead) = (alone.writer().await, tombstone("older", 9));
+        let key = key("older").as_bytes().clone();
+        let older = vec![DueRow { at_micros: 1, key, version: dead.version() }];
+        let step = StepInput { due: older, ..step_of(&[dead], Default::default()) };
+        writer.step(step).await.expect("a step");
+        writer.close().await;
         let (engine, _) = alone.engine(NO_MEMORY).await;
         engine.open_latest(P).await.expect("a view");
         engine.trust_coverage();
