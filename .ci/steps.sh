@@ -12,11 +12,31 @@ step() { # KIND NAME ABOUT
     about[$2]=$3
 }
 
-# Runs cargo with clippy as the compiler. Clippy also compiles the code, so one build serves lints and
-# tests. Panics name their line without debug information, too.
-linted() {
-    CARGO_PROFILE_DEV_DEBUG=false RUSTC_WORKSPACE_WRAPPER=clippy-driver \
-        CLIPPY_ARGS='-Dwarnings__CLIPPY_HACKERY__' "$@"
+# Runs `cargo test` with these arguments. It always names the whole workspace, because a single package would
+# need its dependencies built again with other features.
+run_tests() {
+    yield_background
+    # Most tests spend their time waiting, so more threads than cores are useful. A test that hangs fails the
+    # gate in time. The output names it: "has been running for over 60 seconds".
+    RUST_TEST_THREADS=4 timeout --verbose --kill-after 10 30m cargo test --workspace "$@"
+}
+
+# Sets `left_out` to the options that skip the ignored tests which this machine cannot run, and says why.
+find_lacking() {
+    left_out=()
+    lacks() { # WHAT FILTER
+        echo "ignored, because this machine lacks $1: $2"
+        left_out+=(--skip "$2")
+    }
+    local io_uring='import ctypes; assert 0 <= ctypes.CDLL(None).syscall(425, 1, bytes(120))'
+    python3 -c "$io_uring" 2> /dev/null || lacks io_uring ::uring::
+    python3 -c 'import socket; socket.socket(socket.AF_INET6).bind(("::1", 0))' 2> /dev/null ||
+        lacks 'IPv6 on loopback' reached_at_ipv6_addresses
+    if ! unshare --mount true 2> /dev/null; then
+        lacks 'the right to mount' a_disk_that_refuses_writes_is_noticed
+        lacks 'the right to mount' a_full_disk_under_the_copies
+    fi
+    [[ -x target/tools/clients/programs/bin/tofu ]] || lacks micromamba the_recipes_work_with_the_real_programs
 }
 
 # Installs a Python package into an environment of its own in target/tools, unless PROGRAM is there.
@@ -46,10 +66,11 @@ build_simulator() {
     local program
     program=$(simulator)
     [[ ! -x $program ]] || return 0
-    cargo build --profile quick --package tako-sim
+    # One codegen unit takes less processor time, and the other steps use the remaining cores.
+    CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 cargo build --release --package tako-sim
     mkdir -p target/tools/simulators
     find target/tools/simulators/ -type f -mtime +7 -delete
-    install target/quick/tako-sim "$program.$$"
+    install target/release/tako-sim "$program.$$"
     mv "$program.$$" "$program"
 }
 
@@ -105,22 +126,35 @@ step_servers() {
     tests/clients/install
 }
 
-step always build 'the program, all tests and the client programs of earlier releases build without warnings'
-step_build() { linted cargo test --workspace --no-run; }
-
-step always tests "the README's test command"
-step_tests() {
-    yield_background
-    # Flush the build output to disk first. Otherwise the first fsyncs of the tests, which have
-    # deadlines, wait behind gigabytes of writes.
+step always build 'the program, all tests and the client programs of earlier releases build'
+step_build() {
+    cargo test --workspace --no-run
+    cargo test --workspace --no-run --test '*'
+    # Otherwise the first fsyncs of the tests, which have deadlines, wait behind gigabytes of writes.
     sync
-    # With these variables, a test fails if its server or its clients are missing. Without them, it is
-    # skipped.
-    export TAKO_TEST_S3=moto TAKO_REQUIRE_S3=1 TAKO_REQUIRE_CLIENTS=1
-    # Most tests spend their time waiting, so more threads than cores are useful.
-    export RUST_TEST_THREADS=4
-    # A test that hangs fails the gate in time. The output names it: "has been running for over 60 seconds".
-    linted timeout --verbose --kill-after 10 40m cargo test --workspace
+}
+
+step always lints 'clippy finds nothing, in tests either'
+step_lints() {
+    cargo clippy --workspace --features tako/sim --all-targets -- --deny warnings
+    # The long suites are not among "all targets".
+    cargo clippy --workspace --features tako/sim --test '*' -- --deny warnings
+}
+
+step always tests "the README's test command; the store's tests also run against an S3 server"
+step_tests() { TAKO_TEST_S3=moto run_tests; }
+
+step always ignored 'the tests that it ignores, because they are long or need more than cargo'
+step_ignored() {
+    find_lacking
+    TAKO_TEST_S3=moto run_tests -- --ignored --skip six_hundred_probes "${left_out[@]}"
+}
+
+step always processes 'real processes: commands, kill -9, data of earlier releases, clients, the tutorial, chaos'
+step_processes() {
+    find_lacking
+    TAKO_TEST_S3=moto run_tests --test process --test real_processes -- \
+        --include-ignored --skip upgrade::rolling:: "${left_out[@]}"
 }
 
 step always page 'the status page in a browser'
@@ -132,27 +166,33 @@ step_packages() { TAKO_REQUIRE_PACKAGING=1 cmd/tako/package/check target/debug/t
 step always alarms 'Prometheus alarms and the dashboard'
 step_alarms() { TAKO_REQUIRE_PROMTOOL=1 examples/prometheus/check; }
 
-# Each of these names the whole workspace. A single package would need its dependencies built again with
-# other features.
-step seldom upgrade 'clusters roll from the last two releases to this one, and back'
+step seldom upgrade 'clusters roll from the last two releases to this one and back, also under transactions'
 step_upgrade() {
     local commit name releases=(bd672cbe 0e0d9e5)
     for commit in "${releases[@]}"; do
         name=TAKO_RELEASE_$commit
         [[ -n ${!name:-} ]] || cmd/tako/tests/release/build.sh "$commit"
     done
-    linted cargo test --workspace --test process -- --ignored upgrade::rolling:: | tee target/ci/upgrade.tests
+    run_tests --test process -- --ignored upgrade::rolling:: --test-threads 2 | tee target/ci/upgrade.tests
     # cargo also succeeds if the filter finds no test.
-    grep "^test result: ok. ${#releases[@]} passed" target/ci/upgrade.tests
+    grep '^test result: ok. [1-9]' target/ci/upgrade.tests
+}
+
+# Runs the tests that reach the server of TAKO_TEST_S3, with these modules of snapshot/src/tests.
+test_store() { # MODULE…
+    local modules=("${@/#/tests::}")
+    find_lacking
+    run_tests --lib -- --include-ignored "${modules[@]/%/::}" "${left_out[@]}"
+    run_tests --test s3 -- --ignored --skip six_hundred_probes
+    run_tests --test process -- --include-ignored s3
 }
 
 step seldom minio 'object store tests against MinIO'
 step_minio() {
     examples/minio/get-minio.sh --pinned
-    export TAKO_TEST_S3=minio TAKO_REQUIRE_S3=1
-    linted cargo test --workspace --lib -- tests::
-    linted cargo test --workspace --test s3
-    linted cargo test --workspace --test process -- s3
+    local modules
+    mapfile -t modules < <(basename -s .rs snapshot/src/tests/*.rs)
+    TAKO_TEST_S3=minio test_store "${modules[@]}"
 }
 
 step seldom clouds 'object store tests on az:// against Azurite, and on gs:// against a stand-in'
@@ -160,12 +200,9 @@ step_clouds() {
     python_tool moto moto_server 'moto[server]==5.2.5'
     [[ -x target/tools/azurite/node_modules/.bin/azurite-blob ]] ||
         npm install --silent --no-audit --no-fund --ignore-scripts --prefix target/tools/azurite azurite@3.37.0
-    export TAKO_REQUIRE_S3=1 GOOGLE_BEARER_TOKEN=dummy
+    export GOOGLE_BEARER_TOKEN=dummy
     for server in azurite google; do
-        export TAKO_TEST_S3=$server
-        linted cargo test --workspace --lib -- tests::{backups,cached,hybrid,restores,steps,stores}::
-        linted cargo test --workspace --test s3
-        linted cargo test --workspace --test process -- s3
+        TAKO_TEST_S3=$server test_store backups cached hybrid restores steps stores
     done
 }
 
@@ -173,7 +210,7 @@ step seldom applications 'Payload, Wagtail and better-auth leave the same tables
 step_applications() {
     flock target/tools/lock tests/applications/install
     # The step `build` makes the same, so this takes time only if the step runs alone.
-    linted cargo test --workspace --no-run
+    cargo test --workspace --no-run
     tests/applications/run target/debug/tako
 }
 
@@ -191,12 +228,15 @@ step_load() {
     fi
     examples/minio/get-minio.sh
     # It also builds the examples. The step `build` makes the same.
-    linted cargo test --workspace --no-run
+    cargo test --workspace --no-run
     loadtest/run smoke --tako target/debug/tako --examples target/debug/examples
 }
+
+step seldom mutations 'the tests of each rule of tests/rules fail without it'
+step_mutations() { tests/rules/run; }
 
 step last schedules "the simulator's long tests: exact replays, and schedules with fixed faults"
 step_schedules() {
     build_simulator
-    TAKO_SIM=$(simulator) linted cargo test --workspace --test runs -- --ignored
+    TAKO_SIM=$(simulator) run_tests --test runs
 }

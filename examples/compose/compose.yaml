@@ -1,8 +1,8 @@
 # A cluster in containers: three nodes, a coordinator and a proxy. MinIO is the object store, and an
 # OpenTelemetry collector gathers the metrics.
 #
-#   cargo build --release --locked --package tako
-#   cmd/tako/package/image.sh target/release/tako tako:latest
+#   cargo build --profile dist --locked --package tako
+#   cmd/tako/package/image.sh target/dist/tako tako:latest
 #   docker compose -f examples/compose/compose.yaml up
 #   curl -X PUT -d hello http://127.0.0.1:8080/values/greeting
 #

@@ -13,7 +13,7 @@ from harness.errors import Failure, Missing
 ROOT = Path(__file__).resolve().parents[2]
 ENTRY = ROOT / "loadtest/run"
 # The profile of cargo with which all is measured.
-PROFILE = "release"
+PROFILE = "dist"
 BUILT = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / PROFILE
 # The start of the line that says that a peer is left out.
 SKIPPED = "SKIPPED "

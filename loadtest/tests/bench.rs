@@ -37,7 +37,7 @@ enum Fault {
     WrongKey,
     /// Writes are refused and not made.
     Refuse,
-    /// The 100th request starts a stall of 200 ms that holds all requests.
+    /// The 100th request starts a stall of 2 s that holds all requests.
     StallOnce,
 }
 
@@ -57,7 +57,7 @@ impl Server {
         let end = {
             let mut end = self.stall_end.lock().expect("not poisoned");
             if number == 100 {
-                *end = Some(Instant::now() + Duration::from_millis(200));
+                *end = Some(Instant::now() + Duration::from_secs(2));
             }
             *end
         };
@@ -199,17 +199,15 @@ async fn an_unacknowledged_preload_ends_the_bench() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_loop_shows_the_queue_behind_one_stall_and_a_closed_loop_does_not() {
-    // 1.5 s at 500/s with 200 ms of stall: 100 of 750 requests wait, 50 ms or more for 10 %.
-    let common = "--connections 2 --no-preload --duration 1500ms --read-share 0.5";
-    let open = bench(Fault::StallOnce, &format!("{common} --mode open --rate 500/s")).await;
+    // At 200/s, 400 of the 600 requests fall into the stall, and the first 200 of them wait a second or more.
+    let common = "--connections 2 --no-preload --requests 600 --read-share 0.5";
+    let open = bench(Fault::StallOnce, &format!("{common} --mode open --rate 200/s")).await;
     let latency = open.target.total.latency.expect("requests");
-    assert!(latency.p90_us > 25_000.0, "{open}");
-    assert!(latency.max_us > 190_000.0, "{open}");
-    assert!((740..=750).contains(&open.target.total.requests), "{open}");
+    assert!(1e6 < latency.p90_us && 1.9e6 < latency.max_us, "{open}");
 
     let closed = bench(Fault::StallOnce, common).await;
     let latency = closed.target.total.latency.expect("requests");
-    assert!(latency.max_us > 190_000.0 && latency.p90_us < 25_000.0, "{closed}");
+    assert!(latency.p90_us < 1e6 && 1.9e6 < latency.max_us, "{closed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -135,6 +135,7 @@ async fn workload(fault: Fault, name: &str, options: &str) -> (Report, Arc<Serve
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn the_loads_of_ycsb_pass_on_a_right_server_and_do_what_they_are_named_for() {
     for name in ["ycsb-a", "ycsb-b", "ycsb-c", "ycsb-d", "ycsb-e", "ycsb-f"] {
         let (report, server) = workload(Fault::None, name, "--connections 8").await;

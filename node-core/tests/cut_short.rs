@@ -220,6 +220,7 @@ async fn lost_journal_files_are_not_forgotten_when_the_store_is_away_at_that_sta
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_roll_back_is_noticed_though_the_first_start_wrote_past_what_was_covered_and_ended() {
     let mut cluster = Cluster::started(&without_steps(), &THREE).await;
     let count_in_n3 = async |cluster: &Cluster, count: usize| {
@@ -340,12 +341,14 @@ async fn with_an_old_volume() -> (Cluster, Incarnation) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn what_an_old_volume_held_stays_forgotten_after_the_next_start() {
     let (mut cluster, replacement) = with_an_old_volume().await;
     holds_nothing_after_two_starts(&mut cluster, replacement).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn entries_of_a_new_journal_are_not_taken_for_forgotten_ones_of_their_numbers() {
     let (mut cluster, _) = with_an_old_volume().await;
     cluster.start("n3").await;

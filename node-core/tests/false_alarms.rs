@@ -66,6 +66,7 @@ async fn a_new_cluster_has_lost_nothing_although_clients_write_during_its_start(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_restored_cluster_has_lost_nothing_until_it_has_taken_writes() {
     let mut source = Cluster::logging(&config(4, "")).await;
     source.crash_all().await;
@@ -96,6 +97,7 @@ async fn a_restored_cluster_has_lost_nothing_until_it_has_taken_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_refill_beside_a_slow_start_reports_a_loss_only_if_that_node_has_lost_state_too() {
     for is_intact in [true, false] {
         let mut cluster = Cluster::logging(&config(1, "")).await;

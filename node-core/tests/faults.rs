@@ -40,20 +40,23 @@ async fn a_store_outage_stops_no_request_and_is_made_up_for_afterwards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_slow_store_slows_steps_and_no_writes() {
     let cluster = Cluster::started(&one_bucket(3), &THREE).await;
-    cluster.faults.slow(Some(Duration::from_millis(300)));
+    cluster.faults.slow(Some(Duration::from_secs(2)));
     let started = std::time::Instant::now();
     for n in 0..50 {
         put(cluster.serving("n1"), &format!("k{n}"), "v").await.expect("written");
     }
-    assert!(started.elapsed() < Duration::from_secs(15), "writes do not wait for the store");
+    assert!(started.elapsed() < Duration::from_secs(50 * 2), "writes do not wait for the store");
+    cluster.faults.slow(Some(Duration::from_millis(300)));
     cluster.covered().await;
     cluster.faults.slow(None);
     assert_eq!(get(cluster.serving("n2"), "k7").await.expect("read").as_deref(), Some("v"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn nobody_takes_over_a_step_that_only_takes_long() {
     let cluster = Cluster::started(&one_bucket(3).replace("300ms", "500ms"), &THREE).await;
     // A step makes a dozen calls, while the next node would take over after two seconds.
@@ -109,6 +112,7 @@ async fn a_step_that_fails_at_any_store_call_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn two_snapshotters_at_once_waste_work_and_nothing_else() {
     let config = one_bucket(3).replace("300ms", "1h");
     let mut cluster = Cluster::started(&config, &THREE).await;

@@ -92,6 +92,7 @@ async fn with_loss(part: &str) -> (Cluster, [String; 2]) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_lost_flush_or_log_stops_a_restore_and_is_damage_until_its_loss_is_accepted() {
     for (part, other) in [("flushes/000000000000", "new"), ("log/", "old")] {
         let (mut cluster, keys) = with_loss(part).await;
@@ -140,6 +141,7 @@ async fn a_lost_partition_stops_restores_and_backups_until_its_loss_is_accepted(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_node_waits_for_the_last_object_of_a_folder_that_is_put_back_slowly() {
     let (mut cluster, keys) = started("").await;
     for value in ["first", "second", "third", "last"] {
@@ -167,6 +169,7 @@ async fn a_node_waits_for_the_last_object_of_a_folder_that_is_put_back_slowly() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn neither_a_failed_upload_nor_a_swept_flush_is_a_gap() {
     let (mut cluster, keys) = started("").await;
     flush(&cluster, &keys[0], "new").await;

@@ -330,6 +330,7 @@ async fn orphans_are_told_and_none_is_deleted_that_is_young_or_not_of_tako() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_round_reads_every_partition_once_per_interval_by_one_replica_one_at_a_time() {
     let healing = "background_healing_interval: 8m\n    hash:";
     let config = one_bucket(3).replace("hash:", healing);

@@ -77,6 +77,7 @@ async fn a_failed_journal_is_named_with_its_cure() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_store_that_is_away_or_takes_no_steps_is_named() {
     let (cluster, _) = started().await;
     let n1 = cluster.serving("n1");

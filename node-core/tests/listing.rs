@@ -113,6 +113,7 @@ async fn what_a_step_covers_while_a_listing_looks_is_in_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_node_that_is_away_is_passed_over_and_too_few_are_an_error() {
     let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
     // More keys than one page of each partition holds.
@@ -181,6 +182,7 @@ async fn a_node_that_was_away_lists_what_it_missed_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn values_between_long_runs_of_deleted_keys_are_listed() {
     let mut cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
     let all = expected(1_000);
@@ -191,10 +193,14 @@ async fn values_between_long_runs_of_deleted_keys_are_listed() {
         }
     };
     let serving = cluster.serving("n1");
-    join_all(all.iter().map(|name| write_all(serving, write(name, "v")))).await;
+    for names in all.chunks(50) {
+        join_all(names.iter().map(|name| write_all(serving, write(name, "v")))).await;
+    }
     step(&cluster).await;
     let deleted = all.iter().filter(|name| !kept.contains(&name.as_str()) && *name != "k600");
-    join_all(deleted.map(|name| write_all(serving, tombstone(name)))).await;
+    for names in Vec::from_iter(deleted).chunks(50) {
+        join_all(names.iter().map(|name| write_all(serving, tombstone(name)))).await;
+    }
     cluster.crash("n3").await;
     write_all(cluster.serving("n1"), tombstone("k600")).await;
     write_all(cluster.serving("n1"), write("k500", "again")).await;

@@ -52,6 +52,7 @@ async fn lay(cluster: &Cluster, path: &Path, bytes: Bytes) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn one_object_of_each_node_saves_all_partitions_within_an_interval() {
     let mut cluster = Cluster::logging(&config(8, "")).await;
     let (steps, before) = (cluster.steps(), cluster.store.counts());
@@ -75,6 +76,7 @@ async fn one_object_of_each_node_saves_all_partitions_within_an_interval() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_step_that_is_cut_short_keeps_the_flushed_value_of_a_key_that_it_leaves_out() {
     let mut cluster = Cluster::logging(&config(1, "")).await;
     flush(&cluster, "k0", "flushed").await;
@@ -92,6 +94,7 @@ async fn a_step_that_is_cut_short_keeps_the_flushed_value_of_a_key_that_it_leave
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn no_flush_follows_a_step_whose_outcome_is_unknown() {
     // One of these requests commits the step.
     for lost in 0..5 {
@@ -112,6 +115,7 @@ async fn no_flush_follows_a_step_whose_outcome_is_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn an_upload_that_fails_is_followed_by_a_step() {
     for when in [When::Before, When::After] {
         let mut cluster = Cluster::logging(&config(1, "")).await;
@@ -125,6 +129,7 @@ async fn an_upload_that_fails_is_followed_by_a_step() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_late_object_revives_no_purged_key() {
     let mut cluster = Cluster::logging(&config(1, "tombstone_grace: 1m\n")).await;
     let path = flush(&cluster, "k0", "deleted later").await;
@@ -142,6 +147,7 @@ async fn a_late_object_revives_no_purged_key() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn with_a_silent_replica_each_interval_has_a_step() {
     // The first of them has written the log, so another node takes over.
     for silent in [0, 2] {
@@ -193,6 +199,7 @@ fn value_at(key: &StoredKey, micros: u64, value: &[u8]) -> Record {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_flush_takes_the_head_of_a_segment_only_with_its_parts() {
     for has_part in [false, true] {
         let mut cluster = Cluster::logging(&config(1, "")).await;
@@ -256,6 +263,7 @@ async fn a_replacement_with_intact_peers_needs_no_log() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn without_disks_a_bad_object_stops_its_partition_until_it_is_back_or_given_up() {
     let foreign = {
         let other = Cluster::logging(&config(1, "")).await;
@@ -321,6 +329,7 @@ async fn each_process_writes_to_a_folder_of_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn flushed_writes_leave_most_of_a_journal_free_for_outages() {
     let cluster = Cluster::logging(&config(16, "journal: {memory: 1MiB, disk: 64MiB}\n")).await;
     let engine = cluster.node("n1").replica.engine().clone();
@@ -334,6 +343,7 @@ async fn flushed_writes_leave_most_of_a_journal_free_for_outages() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn after_an_hour_without_the_store_it_gets_all_writes() {
     let mut cluster = Cluster::logging(&config_of_one(4, "")).await;
     flush(&cluster, "k0", "before").await;
@@ -357,6 +367,7 @@ async fn after_an_hour_without_the_store_it_gets_all_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn old_objects_leave_the_store_also_those_of_an_ended_process_and_then_it_rests() {
     let mut cluster = Cluster::logging(&config_of_one(1, "")).await;
     flush(&cluster, "k0", "first").await;
@@ -375,6 +386,7 @@ async fn old_objects_leave_the_store_also_those_of_an_ended_process_and_then_it_
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn an_old_object_stays_while_no_step_has_taken_its_writes() {
     let mut cluster = Cluster::logging(&config_of_one(1, "")).await;
     flush(&cluster, "k0", "only in the log").await;
@@ -385,6 +397,7 @@ async fn an_old_object_stays_while_no_step_has_taken_its_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_node_prices_its_requests_of_the_last_hour() {
     let cluster = Cluster::logging(&config_of_one(1, "")).await;
     let bill = || cluster.node("n1").replica.bill_cents();

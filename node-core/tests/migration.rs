@@ -253,6 +253,7 @@ async fn an_aborted_target_that_is_used_again_starts_from_nothing() {
 
 /// n4 replaces n3 while n3 is down; n3 returns later.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_node_that_is_added_again_with_old_records_revives_nothing() {
     const THERE: Move =
         Move { interval: "300ms", from: ("d", &[&[1, 2, 3]]), to: ("t", &[&[1, 2, 4]]) };
@@ -355,6 +356,7 @@ async fn n3_votes_again(cluster: &Cluster, next: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_node_that_comes_back_with_nothing_held_goes_on_without_a_restart() {
     let cluster = left_and_closed().await;
     let folder = cluster.node("n3").replica.engine().incarnation();
@@ -368,6 +370,7 @@ async fn a_node_that_comes_back_with_nothing_held_goes_on_without_a_restart() {
 
 /// On a single thread, so that the node does nothing between the two configurations.
 #[tokio::test]
+#[ignore = "long"]
 async fn a_node_that_comes_back_and_missed_documents_ends_and_its_next_start_goes_on() {
     let mut cluster = left_and_closed().await;
     let config = &cluster.node("n3").config;
@@ -422,6 +425,7 @@ async fn a_tail_that_no_step_covers_in_time_is_kept_told_and_pulled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_partition_that_was_left_is_empty_after_a_restart_too() {
     const ASIDE: Move =
         Move { interval: "1h", from: ("d", &[&[1, 2, 3]]), to: ("t", &[&[2, 3, 4], &[1]]) };

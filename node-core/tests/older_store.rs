@@ -145,6 +145,7 @@ async fn an_older_copy_is_refused_and_left_as_it_is_until_the_right_one_is_back(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn an_accepted_loss_goes_back_to_the_copy_with_its_log_and_ends_all_cursors() {
     let mut cluster = Cluster::logging(&config(PARTITIONS, "changes: 1h\nhistory: 1h\n")).await;
     cluster.fill("n1", 5, "logged").await;
@@ -168,6 +169,7 @@ async fn an_accepted_loss_goes_back_to_the_copy_with_its_log_and_ends_all_cursor
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_node_that_was_away_brings_no_lost_write_back() {
     let mut cluster = Cluster::logging(&config(PARTITIONS, "")).await;
     let copy = objects(&cluster).await;
@@ -248,6 +250,7 @@ async fn running_nodes_write_nothing_to_an_older_copy_and_go_on_when_the_right_o
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn writes_that_were_flushed_to_an_older_copy_are_stored_again_when_the_right_one_is_back() {
     let mut cluster = Cluster::logging(&config(PARTITIONS, "")).await;
     let copy = objects(&cluster).await;
@@ -289,6 +292,7 @@ async fn nodes_with_new_disks_notice_a_partition_that_the_store_has_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn running_nodes_store_the_writes_of_a_lost_log_again_and_say_that_history_is_lost() {
     let mut cluster = Cluster::logging(&config(PARTITIONS, "history: 1d\n")).await;
     cluster.fill("n1", 30, "new").await;
@@ -340,6 +344,7 @@ async fn a_missing_table_is_damage_after_a_read_or_a_scrub_also_after_a_restart_
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_loss_is_accepted_only_when_no_node_serves_the_lost_steps() {
     let (mut cluster, copy) = with_a_lagging_copy("").await;
     replace_store(&cluster, &copy).await;
@@ -358,6 +363,7 @@ async fn a_loss_is_accepted_only_when_no_node_serves_the_lost_steps() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_step_whose_tables_are_gone_is_refused_and_then_undone() {
     let (mut cluster, mut copy) = with_a_lagging_copy("").await;
     cluster.crash_all().await;
@@ -392,6 +398,7 @@ async fn new_steps_on_top_of_an_older_copy_do_not_hide_the_loss() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_start_that_took_writes_and_ended_early_is_no_rollback_of_the_disk() {
     let mut cluster = Cluster::logging(&config(PARTITIONS, "")).await;
     let before = cluster.node("n3").replica.engine().incarnation();

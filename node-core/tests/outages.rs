@@ -81,6 +81,7 @@ async fn away_for_seconds_no_request_fails_but_a_cold_read() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn away_for_minutes_values_leave_memory_and_are_read_from_the_journals_files() {
     let cluster = three("memory: 1MiB, disk: 64MiB").await;
     goes_away(&cluster);
@@ -103,6 +104,7 @@ async fn away_for_minutes_values_leave_memory_and_are_read_from_the_journals_fil
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn writes_that_come_faster_than_steps_wait_and_are_not_refused() {
     let cluster = three("memory: 1MiB, disk: 64MiB").await;
     for n in 0..600 {
@@ -111,6 +113,7 @@ async fn writes_that_come_faster_than_steps_wait_and_are_not_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn away_for_an_hour_full_journals_refuse_writes_and_lose_none_that_they_took() {
     let cluster = three("memory: 1MiB, disk: 64MiB").await;
     goes_away(&cluster);
@@ -149,6 +152,7 @@ async fn away_for_an_hour_full_journals_refuse_writes_and_lose_none_that_they_to
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn away_at_a_restart_the_node_waits_and_the_others_serve() {
     let mut cluster = three("memory: 4MiB").await;
     let mut written = BTreeMap::new();
@@ -173,6 +177,7 @@ async fn away_at_a_restart_the_node_waits_and_the_others_serve() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn away_at_a_restart_of_all_nobody_serves_until_it_is_back_and_then_nothing_is_lost() {
     let mut cluster = three("memory: 4MiB").await;
     let mut written = BTreeMap::new();
@@ -204,6 +209,7 @@ async fn away_at_a_restart_of_all_nobody_serves_until_it_is_back_and_then_nothin
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn away_a_new_folder_does_not_start_until_it_is_back() {
     let mut cluster = three("memory: 4MiB").await;
     cluster.crash("n3").await;
@@ -219,6 +225,7 @@ async fn away_a_new_folder_does_not_start_until_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn away_at_a_take_over_the_next_in_line_takes_the_step_when_it_is_back() {
     let mut cluster = three("memory: 4MiB").await;
     let p = key("k0").partition(2);

@@ -54,6 +54,7 @@ async fn values_at(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn each_time_is_restored_across_flushes_steps_purges_and_lost_disks() {
     let mut cluster =
         Cluster::logging(&config_of_one(2, "history: 1d\ntombstone_grace: 5m\n")).await;
@@ -86,6 +87,7 @@ async fn each_time_is_restored_across_flushes_steps_purges_and_lost_disks() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn history_begins_when_it_is_turned_on_and_names_the_earliest_time_that_it_reaches() {
     let mut cluster = Cluster::logging(&config_of_one(2, "")).await;
     let too_early = now(&cluster);

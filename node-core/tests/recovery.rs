@@ -269,6 +269,7 @@ async fn tombstones_are_purged_after_their_grace_and_stay_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn purged_keys_do_not_come_back_with_an_old_volume() {
     let config = format!("tombstone_grace: 500ms\n{}", one_bucket(3));
     let mut cluster = Cluster::started(&config, &THREE).await;
@@ -313,6 +314,7 @@ async fn purged_keys_do_not_come_back_with_an_old_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_tail_longer_than_one_step_is_covered_step_by_step() {
     let config = without_steps(1).replace("partitions: 4", "partitions: 1");
     let cluster = Cluster::started(&config, &["n1"]).await;

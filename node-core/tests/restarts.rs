@@ -52,6 +52,7 @@ async fn holds_all(cluster: &Cluster, empty: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn with_any_disks_empty_a_whole_restart_loses_nothing_that_was_covered() {
     let restarts = subsets().map(|empty| async move {
         let cluster = Cluster::started(&one_bucket(3), &THREE).await;
@@ -64,6 +65,7 @@ async fn with_any_disks_empty_a_whole_restart_loses_nothing_that_was_covered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn with_n_minus_w_disks_empty_a_whole_restart_loses_nothing_that_only_w_journals_held() {
     let restarts = subsets().filter(|empty| empty.len() <= 1).map(|empty| async move {
         let mut cluster = Cluster::started(&without_steps(3), &THREE).await;
@@ -80,6 +82,7 @@ async fn with_n_minus_w_disks_empty_a_whole_restart_loses_nothing_that_only_w_jo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn with_more_disks_empty_a_whole_restart_loses_only_what_was_not_covered() {
     let restarts = subsets().filter(|empty| empty.len() > 1).map(|empty| async move {
         let cluster = Cluster::started(&without_steps(3), &THREE).await;

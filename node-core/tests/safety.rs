@@ -24,6 +24,7 @@ fn age_of(cluster: &Cluster, micros: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn the_age_of_unstored_writes_grows_in_an_outage_and_ends_seconds_after_it() {
     // The store returns at different points of the pause between two attempts.
     for outage in [77, 87, 97] {

@@ -52,6 +52,7 @@ async fn a_node_at_rest_sends_the_store_one_get_in_ten_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_step_of_a_few_mebibytes_costs_at_most_four_puts_and_lists_compaction_included() {
     let config = one_bucket(1).replace("300ms", "1h").replace("partitions: 4", ONE_PARTITION);
     let cluster = Cluster::started(&config, &["n1"]).await;
@@ -198,6 +199,7 @@ async fn step_all(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_get_of_a_plainly_put_key_reads_at_most_one_block_when_indexes_are_warm() {
     let config = format!(
         "cache: {{records: 1MiB, memory: 4MiB, disk: 0}}\n{}",

@@ -45,6 +45,7 @@ async fn a_node_of_another_cluster_with_the_same_name_and_address_gets_nothing_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_clock_that_jumps_ahead_purges_nothing_early_in_one_or_two_nodes_or_on_a_shared_machine()
 {
     for (count, jumping) in [(1, 1), (2, 1), (3, 3)] {

@@ -153,6 +153,7 @@ impl Shop {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_head_without_its_pages_goes_back_to_the_stored_one_before_a_node_votes() {
     for lost_run in [2, 100] {
         let mut shop = Shop::stored().await;

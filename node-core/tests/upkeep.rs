@@ -71,6 +71,7 @@ async fn a_short_life_deletes_old_flushes_although_a_partition_at_rest_names_the
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn short_lives_without_writes_purge_compact_and_collect_and_then_change_nothing() {
     for more in ["", "history: 1h\n"] {
         let mut cluster = emptied(more).await;
@@ -96,6 +97,7 @@ async fn short_lives_without_writes_purge_compact_and_collect_and_then_change_no
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn deleted_values_leave_a_small_snapshot_at_rest_and_then_its_upkeep_sends_nothing() {
     let cluster = emptied("tombstone_grace: 10m\n").await;
     sleep(4 * HOUR).await;

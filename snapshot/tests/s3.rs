@@ -2,7 +2,7 @@
 //!
 //! The tests in `src/tests` cover the same rules in more detail, and with faults. These tests show that
 //! requests, conditions and errors have the same meaning on a real server. `s3_server` describes how the
-//! server is chosen, and what happens if there is none.
+//! server is chosen.
 
 use std::{
     sync::{
@@ -50,10 +50,10 @@ impl Clock for Moved {
 }
 
 impl World {
-    fn new(test: &str) -> Option<Self> {
-        let server = S3Server::find()?;
+    fn new(test: &str) -> Self {
+        let server = S3Server::require();
         let url = server.url(test);
-        Some(Self { server, url, clock: Arc::default() })
+        Self { server, url, clock: Arc::default() }
     }
 
     fn settings(&self) -> StoreSettings {
@@ -128,19 +128,20 @@ async fn steps_until_compacted(writer: &mut PartitionWriter, from: u64) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs an S3 server"]
 async fn a_real_s3_server_passes_the_probe_and_is_left_clean() {
-    let Some(world) = World::new("probe") else { return };
+    let world = World::new("probe");
     let store = world.store();
     store.probe().await.expect("conditions, races, listings and ranges");
     let left = store.object_store().list_with_delimiter(Some(store.root())).await.expect("listed");
     assert_eq!((left.objects.len(), left.common_prefixes.len()), (0, 0));
 }
 
-/// Tests whether a server is suitable: `cargo test -p tako-snapshot --test s3 -- --ignored --nocapture`.
+/// Tests whether a server is suitable: `cargo test -p tako-snapshot --test s3 -- --ignored --nocapture probes`.
 #[tokio::test]
 #[ignore = "minutes of load; one probe is part of every start"]
 async fn a_real_s3_server_passes_six_hundred_probes() {
-    let Some(world) = World::new("probes") else { return };
+    let world = World::new("probes");
     let store = world.store();
     let mut refused = 0;
     for _ in 0..100 {
@@ -154,8 +155,9 @@ async fn a_real_s3_server_passes_six_hundred_probes() {
 }
 
 #[tokio::test]
+#[ignore = "needs an S3 server"]
 async fn what_cannot_be_used_is_told_from_what_is_away() {
-    let Some(world) = World::new("errors") else { return };
+    let world = World::new("errors");
     let mut nowhere = world.settings();
     nowhere.url = format!("{}://{BUCKET}-that-is-not-there/x", world.server.scheme);
     let error = Store::open(&nowhere).expect("settings").probe().await.expect_err("no bucket");
@@ -174,8 +176,9 @@ async fn what_cannot_be_used_is_told_from_what_is_away() {
 }
 
 #[tokio::test]
+#[ignore = "needs an S3 server"]
 async fn the_first_cluster_id_and_the_first_document_of_a_number_stay() {
-    let Some(world) = World::new("documents") else { return };
+    let world = World::new("documents");
     let (one, two) = (world.store(), world.store());
     assert_eq!(one.cluster_id(None).await.expect("a look"), None);
     let (first, second) =
@@ -197,8 +200,9 @@ async fn the_first_cluster_id_and_the_first_document_of_a_number_stay() {
 }
 
 #[tokio::test]
+#[ignore = "needs an S3 server"]
 async fn a_step_is_read_back_and_a_second_writer_fences_the_first() {
-    let Some(world) = World::new("steps") else { return };
+    let world = World::new("steps");
     let (one, two) = (world.node().await, world.node().await);
     assert!(one.reader_latest(P).await.expect("a look").is_none());
     let mut old = one.writer(P).await.expect("a writer");
@@ -240,8 +244,9 @@ async fn a_step_is_read_back_and_a_second_writer_fences_the_first() {
 }
 
 #[tokio::test]
+#[ignore = "needs an S3 server"]
 async fn compaction_and_collection_keep_every_record_and_free_old_files() {
-    let Some(world) = World::new("compaction") else { return };
+    let world = World::new("compaction");
     let node = world.node().await;
     let mut writer = node.writer(P).await.expect("a writer");
     let first = writer.step(step(1, &[("old", "x")])).await.expect("a step");
@@ -289,8 +294,9 @@ const RECORDS: RecordFns = RecordFns {
 };
 
 #[tokio::test]
+#[ignore = "needs an S3 server"]
 async fn a_backup_is_made_verified_restored_by_copy_and_clone_and_deleted() {
-    let Some(world) = World::new("backup") else { return };
+    let world = World::new("backup");
     let (store, node) = (world.store(), world.node().await);
     store.cluster_id(Some(ClusterId(7))).await.expect("an id");
     let mut content = Vec::new();

@@ -51,6 +51,7 @@ async fn dies_in(phase: Phase) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn whichever_phase_the_master_dies_in_another_finishes_the_move_and_it_follows_when_it_is_back()
  {
     for phase in [Phase::Join, Phase::WriteBoth, Phase::ReadNew, Phase::Leave] {
@@ -59,6 +60,7 @@ async fn whichever_phase_the_master_dies_in_another_finishes_the_move_and_it_fol
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_master_that_was_cut_off_finds_that_others_went_on_and_changes_nothing() {
     let world = World::new().await;
     let machines = ["c1", "c2"].map(|id| world.machine(id, &file("d", None, BY_C1)));
@@ -133,6 +135,7 @@ async fn an_order_for_one_document_does_not_follow_another_that_came_while_it_wa
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn who_becomes_master_by_anothers_document_goes_on_with_what_is_in_force() {
     let world = World::new().await;
     let machines = ["c1", "c2"].map(|id| world.machine(id, &file("d", None, BY_C1)));
@@ -159,6 +162,7 @@ async fn who_becomes_master_by_anothers_document_goes_on_with_what_is_in_force()
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_change_that_was_refused_for_another_master_is_not_taken_when_mastery_comes() {
     let world = World::new().await;
     let machines = ["c1", "c2"].map(|id| world.machine(id, &file("d", None, BY_C1)));

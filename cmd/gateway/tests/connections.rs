@@ -154,15 +154,14 @@ async fn a_request_whose_client_has_gone_is_cancelled_before_its_deadline() {
     place.ready().await;
     // Calls to the other nodes now wait for their timeout of 2 seconds.
     place.cut("n1", &["n2", "n3"]);
-    let began = Instant::now();
     for _ in 0..5 {
         let mut gone = place.client().await;
         gone.send_head("GET", "/values/k?r=3", "").await;
         gone.half_close().await;
-        gone.end().await;
+        // At its deadline, the request would be answered.
+        assert_eq!(String::from_utf8_lossy(&gone.end().await), "");
     }
     assert_eq!(place.get("/healthz").await.status, 200);
-    assert!(began.elapsed() < Duration::from_millis(1500), "{:?}", began.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]

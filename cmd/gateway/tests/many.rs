@@ -28,6 +28,7 @@ async fn many(place: &Place, options: &str, body: Value) -> Answer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn rows_of_matching_segments_are_reduced_and_failed_ones_are_named() {
     let place = Place::one().await;
     shops(&place, 150).await;
@@ -158,6 +159,7 @@ async fn read_while_a_node_fails(number: &str) -> Result<Vec<String>, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_stream_goes_on_at_another_replica_with_each_row_once() {
     let lines = read_while_a_node_fails("i").await.expect("all rows");
     let mut segments = Vec::new();

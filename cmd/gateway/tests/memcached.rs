@@ -447,6 +447,7 @@ async fn an_upload_that_stands_still_ends_and_stores_nothing_and_an_idle_client_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn what_cannot_be_told_is_never_said_not_to_be_there() {
     // Two of the three nodes were never started.
     let place = Place::started(&configuration(3), GatewayOptions::default()).await;

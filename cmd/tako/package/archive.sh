@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../../.." && pwd)
 binary=${1:?BINARY is missing: the program to pack} out=${2:?FOLDER is missing: the folder for the archive}
 [[ -x $binary ]] || {
-    echo "archive.sh: no program at $binary; build it with: cargo build --release --locked --package tako" >&2
+    echo "archive.sh: no program at $binary; build it with: cargo build --profile dist --locked --package tako" >&2
     exit 1
 }
 time=${SOURCE_DATE_EPOCH:-$(git -C "$root" log -1 --format=%ct)}

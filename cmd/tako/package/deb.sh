@@ -11,7 +11,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 binary=${1:?BINARY is missing: the program to package} out=${2:?FOLDER is missing: the folder for the package}
 [[ -x $binary ]] || {
-    echo "deb.sh: no program at $binary; build it with: cargo build --release --locked --package tako" >&2
+    echo "deb.sh: no program at $binary; build it with: cargo build --profile dist --locked --package tako" >&2
     exit 1
 }
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$here" log -1 --format=%ct)}

@@ -9,7 +9,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 binary=${1:?BINARY is missing} tag=${2:?TAG is missing: the name of the image} base=${3:-}
 [[ -x $binary ]] || {
-    echo "image.sh: no program at $binary; build it with: cargo build --release --locked --package tako" >&2
+    echo "image.sh: no program at $binary; build it with: cargo build --profile dist --locked --package tako" >&2
     exit 1
 }
 context=$(mktemp -d)

@@ -88,7 +88,7 @@ pub(crate) enum Command {
     /// Write manual pages
     Man(ManArgs),
     /// Test whole clusters under simulated faults, one run for each seed
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     Sim(tako_sim::command::SimArgs),
 }
 

@@ -31,7 +31,7 @@ mod panics;
 mod profile;
 mod security;
 mod signals;
-#[cfg(any(test, feature = "sim"))]
+#[cfg(feature = "sim")]
 mod sim;
 mod sql_worker;
 mod temporary;
@@ -67,7 +67,7 @@ fn main() -> ExitCode {
             return failure.exit_code();
         }
     };
-    #[cfg(any(test, feature = "sim"))]
+    #[cfg(feature = "sim")]
     if let Command::Sim(args) = &arguments.command {
         // The simulator starts this program again for each seed, and logs in simulated time.
         return sim::run(args);
@@ -122,7 +122,7 @@ fn run(arguments: Arguments, events: Arc<EventLog>) -> Result<ExitCode, Failure>
             Command::Token(args) => command::token::run(&args),
             Command::Completions(args) => command::completions::completions(&args),
             Command::Man(args) => command::completions::man(&args),
-            #[cfg(any(test, feature = "sim"))]
+            #[cfg(feature = "sim")]
             Command::Sim(args) => Ok(sim::run(&args)),
         }
     };

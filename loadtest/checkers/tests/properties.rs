@@ -272,6 +272,7 @@ proptest! {
 
 /// Goal: no check takes quadratic time. Method: long correct histories, over many keys and on one.
 #[test]
+#[ignore = "long"]
 fn a_hundred_thousand_operations_are_checked() {
     let plain = [Act::Put, Act::PutUnknownDone, Act::Delete, Act::Get, Act::GetOfOne, Act::Get];
     for (keys, acts) in [(1_000, ACTS.as_slice()), (1, &plain)] {

@@ -1,6 +1,6 @@
 //! Spans: the pieces of work for a traced request, with their times and their parents.
 //!
-//! ```ignore
+//! ```text
 //! let span = telemetry::child(Kind::Internal, "journal append");
 //! telemetry::within(span, journal.append(entry)).await
 //! ```

@@ -18,15 +18,19 @@ async fn open(folder: &Path, bytes: u64) -> Hybrid {
 }
 
 async fn keep(hybrid: &Hybrid, range: Range<u64>) {
-    let found = Found { bytes: content(range.clone()), table_bytes: TABLE_BYTES };
-    // On a busy machine, the cache may give up a range.
-    for _ in 0..1_000 {
+    let offer = async |range: Range<u64>| {
+        let found = Found { bytes: content(range.clone()), table_bytes: TABLE_BYTES };
         hybrid.keep("t", range.start, &found).await;
-        if has(hybrid, range.clone()).await {
-            return;
+    };
+    offer(range.clone()).await;
+    // On a busy machine, the cache may give up pieces. Offering the whole range again would evict other entries.
+    for (_, start, end) in keys_of("t", range) {
+        let mut offers = 0..1_000;
+        while !has(hybrid, start..end).await {
+            assert!(offers.next().is_some(), "{start}..{end} is not kept");
+            offer(start..end).await;
         }
     }
-    panic!("{range:?} is not kept");
 }
 
 async fn has(hybrid: &Hybrid, range: Range<u64>) -> bool {
@@ -55,6 +59,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn ranges_of_any_length_are_found_after_a_restart_and_hits_write_nothing() {
     let folder = tempfile::tempdir().expect("a temp folder");
     let piece = PIECE_BYTES as u64;
@@ -76,6 +81,7 @@ async fn ranges_of_any_length_are_found_after_a_restart_and_hits_write_nothing()
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn it_keeps_its_entries_while_it_grows_and_the_newest_ones_when_it_is_full() {
     let folder = tempfile::tempdir().expect("a temp folder");
     let hybrid = open(folder.path(), 8 * MIB).await;
@@ -114,20 +120,13 @@ async fn damaged_files_lose_entries_and_give_no_wrong_one() {
     keep(&hybrid, block(1_000)).await;
 }
 
-/// Needs a small file system, which only root can mount. Prints a line and skips the test otherwise.
 #[tokio::test]
+#[ignore = "needs root, to mount a small file system"]
 async fn a_disk_that_refuses_writes_is_noticed() {
     let run = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
     let folder = tempfile::tempdir().expect("a temp folder");
-    if !run(Command::new("mount")
-        .args(["-t", "tmpfs", "-o", "size=9m", "tmpfs"])
-        .arg(folder.path()))
-    {
-        println!(
-            "SKIPPED: a full disk under the hybrid cache: no small file system can be mounted here"
-        );
-        return;
-    }
+    let mount = ["-t", "tmpfs", "-o", "size=9m", "tmpfs"];
+    assert!(run(Command::new("mount").args(mount).arg(folder.path())), "mounted");
     let hybrid = open(folder.path(), 8 * MIB).await;
     // The files lose their reserved room, as on a file system that copies on write.
     for file in files(folder.path()) {

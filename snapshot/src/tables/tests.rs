@@ -9,6 +9,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn local_blocks_read_as_in_slatedb_and_damaged_ones_are_left_to_it() {
     for compress in [false, true] {
         let (world, folder) = (World::memory(), tempfile::tempdir().expect("a temp folder"));

@@ -78,6 +78,7 @@ async fn replace_and_collect(world: &World, node: &Snapshots, from: u64) {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_backup_outlives_steps_compactions_and_collections_and_its_files_go_with_it() {
     for world in World::all() {
         world.named().await;
@@ -289,6 +290,7 @@ async fn fail_every_call_of_a_create(world: fn() -> World, when: When) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_create_cut_short_anywhere_leaves_a_backup_or_none_and_can_be_repeated() {
     for world in [World::memory, World::folder] {
         for when in [When::Before, When::After] {

@@ -11,6 +11,7 @@ fn big_step(n: u64) -> StepInput {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_step_takes_two_puts_and_four_with_compaction_on_average() {
     for world in World::all() {
         let node = world.node().await;
@@ -198,6 +199,7 @@ async fn sixty_steps(node: &Snapshots) -> PartitionWriter {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn after_many_steps_a_start_a_collection_and_a_take_over_ask_little() {
     for world in World::all() {
         let node = world.node().await;

@@ -306,18 +306,15 @@ async fn a_folder_deleted_under_a_running_node_costs_requests_and_nothing_else()
     node.close().await;
 }
 
-/// Needs a small file system, which only root can mount. Prints a line and skips the test otherwise.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, to mount a small file system"]
 async fn a_full_disk_under_the_copies_costs_requests_and_nothing_else() {
     let run = |command: &mut std::process::Command| {
         command.output().is_ok_and(|output| output.status.success())
     };
     let folder = tempfile::tempdir().expect("a temp folder");
     let mount = ["-t", "tmpfs", "-o", "size=1m", "tmpfs"];
-    if !run(std::process::Command::new("mount").args(mount).arg(folder.path())) {
-        println!("SKIPPED: a full disk under the copies: no small file system can be mounted here");
-        return;
-    }
+    assert!(run(std::process::Command::new("mount").args(mount).arg(folder.path())), "mounted");
     let world = World::memory();
     one_step_elsewhere(&world).await;
     read_while_it_fails(&world, &folder.path().join("cache"), |_| ()).await;

@@ -60,6 +60,7 @@ async fn fail_every_call(world: fn() -> World, when: When, once: bool, retried: 
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn an_outage_at_any_call_leaves_the_whole_step_or_nothing() {
     for world in World::kinds() {
         fail_every_call(world, When::Before, false, false).await;
@@ -68,6 +69,7 @@ async fn an_outage_at_any_call_leaves_the_whole_step_or_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn one_failure_at_any_call_leaves_the_whole_step_or_nothing() {
     for world in World::kinds() {
         fail_every_call(world, When::Before, true, false).await;
@@ -76,6 +78,7 @@ async fn one_failure_at_any_call_leaves_the_whole_step_or_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn one_lost_answer_is_made_up_for_by_a_retry() {
     for world in World::kinds() {
         fail_every_call(world, When::Before, true, true).await;

@@ -71,6 +71,7 @@ fn bytes_in(folder: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn hot_keys_of_all_tables_need_no_request_once_warm_also_after_a_restart() {
     for world in World::all() {
         let folder = tempfile::tempdir().expect("a temp folder");
@@ -96,6 +97,7 @@ async fn hot_keys_of_all_tables_need_no_request_once_warm_also_after_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn scans_listings_scrubs_and_compactions_leave_the_hot_keys_in_the_cache() {
     let (world, folder) = (World::memory(), tempfile::tempdir().expect("a temp folder"));
     let at = fill(&world).await;
@@ -123,6 +125,7 @@ async fn scans_listings_scrubs_and_compactions_leave_the_hot_keys_in_the_cache()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_node_goes_on_without_a_hybrid_cache_whose_files_fail() {
     let (world, folder) = (World::memory(), tempfile::tempdir().expect("a temp folder"));
     let at = fill(&world).await;
@@ -139,6 +142,7 @@ async fn a_node_goes_on_without_a_hybrid_cache_whose_files_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn an_emptied_cache_has_none_of_its_ranges_and_works_again() {
     let (world, folder) = (World::memory(), tempfile::tempdir().expect("a temp folder"));
     let (node, reader) = open(&world, folder.path(), fill(&world).await).await;

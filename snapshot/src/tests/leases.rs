@@ -60,6 +60,7 @@ async fn compaction_keeps_every_record_and_readers_of_older_steps() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_collected_checkpoint_is_gone_and_a_live_one_is_not() {
     for world in World::all() {
         let (node, late) = (world.node().await, world.node().await);
@@ -132,6 +133,7 @@ async fn a_starting_node_uses_a_live_step_and_leases_one_where_none_is_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn steps_go_on_while_a_compaction_runs_and_a_take_over_ends_it() {
     const STEPS_BESIDE: u32 = 8;
     for world in World::all() {

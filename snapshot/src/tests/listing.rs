@@ -73,6 +73,7 @@ async fn what_is_purged_is_listed_no_more() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_page_of_long_keys_ends_before_its_limit_of_rows_and_none_is_left_out() {
     let node = World::memory().node().await;
     let mut writer = node.writer(P).await.expect("a writer");
@@ -93,6 +94,7 @@ async fn a_page_of_long_keys_ends_before_its_limit_of_rows_and_none_is_left_out(
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn cached_ranges_equal_the_tables_and_keep_to_their_memory() {
     for listing_bytes in [0, 40 << 10, 64 << 20] {
         let node = World::memory().node_with(SnapshotOptions { listing_bytes, ..options() }).await;

@@ -1,7 +1,6 @@
-//! The tests of this crate. Each runs on a memory store, a folder and an S3 server.
+//! The tests of this crate. Each runs on a memory store and a folder, and on an S3 server if `TAKO_TEST_S3` names one.
 //!
-//! The S3 server is a separate process, see `tako_test_cluster::s3_server`. If there is none, its part is
-//! skipped with a message. Tests with simulated time only use the memory store, because another process has its
+//! The S3 server is a separate process, see `tako_test_cluster::s3_server`. Tests with simulated time only use the memory store, because another process has its
 //! own clock.
 //!
 //! A test record is `version micros (8 bytes) ++ text`. The merge keeps the greater bytes. So it orders
@@ -83,10 +82,10 @@ impl World {
         Self::over(&store, Some(folder))
     }
 
-    /// A new root on the S3 server that all tests share; `None` if there is no server.
-    fn s3() -> Option<Self> {
+    /// A new root on the S3 server that all tests share.
+    fn s3() -> Self {
         static ROOTS: AtomicI64 = AtomicI64::new(0);
-        let server = S3Server::shared()?;
+        let server = S3Server::shared();
         let (access_key_id, secret_access_key) = server.keys();
         let settings = StoreSettings {
             url: server.url(&format!("suite-{}", ROOTS.fetch_add(1, Ordering::Relaxed))),
@@ -98,14 +97,14 @@ impl World {
             allow_http: Some(true),
         };
         let store = Store::open(&settings).expect("settings of a store");
-        Some(Self::over(&store, None))
+        Self::over(&store, None)
     }
 
     /// Functions that create one world of each kind.
     pub(crate) fn kinds() -> Vec<fn() -> Self> {
         let mut kinds: Vec<fn() -> Self> = vec![Self::memory, Self::folder];
-        if S3Server::shared().is_some() {
-            kinds.push(|| Self::s3().expect("it was there"));
+        if S3Server::is_selected() {
+            kinds.push(Self::s3);
         }
         kinds
     }

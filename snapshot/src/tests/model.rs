@@ -176,6 +176,7 @@ async fn run(world: World, seed: u64, rounds: u64) {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_reader_always_shows_the_merge_of_all_committed_steps() {
     for seed in 1..=3 {
         run(World::memory(), seed, 60).await;

@@ -206,6 +206,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn the_newest_steps_are_copied_into_fewer_as_many_and_more_partitions() {
     for log2 in [0, 1, 2, 3, 5] {
         for world in World::all() {
@@ -232,6 +233,7 @@ async fn the_newest_steps_are_copied_into_fewer_as_many_and_more_partitions() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_restored_root_takes_steps_compacts_and_collects_like_any_other() {
     for method in [Method::Copy, Method::Clone] {
         for log2 in [1, 2, 3] {
@@ -264,6 +266,7 @@ async fn a_restored_root_takes_steps_compacts_and_collects_like_any_other() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_clone_shows_fewer_as_many_and_more_partitions_without_copying() {
     for log2 in [0, 1, 2, 3, 5] {
         let cluster = Cluster::new(World::memory()).await;
@@ -276,6 +279,7 @@ async fn a_clone_shows_fewer_as_many_and_more_partitions_without_copying() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_backup_is_restored_as_it_was_by_both_methods() {
     for method in [Method::Copy, Method::Clone] {
         for log2 in [1, 2, 3] {
@@ -408,6 +412,7 @@ async fn interrupted(n: u64, when: When, method: Method, matching: Match) -> boo
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_restore_cut_short_at_any_change_is_repeated_and_leaves_nothing_half() {
     for method in [Method::Copy, Method::Clone] {
         for when in [When::Before, When::After] {
@@ -426,6 +431,7 @@ async fn a_restore_cut_short_at_any_change_is_repeated_and_leaves_nothing_half()
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_restore_cut_short_at_any_call_is_repeated() {
     // There are too many calls to test all, so only some of them fail.
     for method in [Method::Copy, Method::Clone] {

@@ -74,6 +74,7 @@ async fn what_was_deleted_leaves_the_store_within_hours_though_nothing_is_writte
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn values_that_are_overwritten_again_and_again_take_the_room_of_a_few_copies() {
     let world = World::memory();
     let node = world.node().await;

@@ -63,10 +63,12 @@ impl ObjectStore {
     /// found.
     ///
     /// # Errors
-    /// The forwarder cannot listen.
+    /// The server needs TLS, or the forwarder cannot listen.
     pub async fn s3(host: &str) -> io::Result<Option<Self>> {
         let Some(server) = S3Server::find() else { return Ok(None) };
-        let Some(behind) = server.endpoint.strip_prefix("http://") else { return Ok(None) };
+        let behind = server.endpoint.strip_prefix("http://");
+        let behind =
+            behind.ok_or_else(|| io::Error::other("the S3 server must speak plain HTTP"))?;
         let forwarder = Forwarder::start(host, behind).await?;
         let url = server.url("chaos");
         Ok(Some(Self::S3 { server, url, forwarder }))

@@ -1,11 +1,10 @@
-"""Runs the recipes of the manual with the real programs. Arguments: the folder of the tools, and a port."""
+"""Runs the recipes of the manual with the real programs. Arguments: the tools' folder, a port, a class."""
 
 import http.cookiejar
 import json
 import os
 import pathlib
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -47,11 +46,7 @@ def wait_for(look):
     raise TimeoutError
 
 
-def needs(program):
-    return unittest.skipUnless(shutil.which(program, path=PATH), f"{program} is not installed")
-
-
-class Recipes(unittest.TestCase):
+class InFolder(unittest.TestCase):
     def setUp(self):
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.environment = {"PATH": PATH, "HOME": str(self.folder), "CHECKPOINT_DISABLE": "1", "NO_COLOR": "1"}
@@ -69,7 +64,10 @@ class Recipes(unittest.TestCase):
         self.assertEqual(process.returncode, code, said)
         return said
 
-    @needs("tofu")
+
+class Programs(InFolder):
+    """The recipes for programs of others."""
+
     def test_a_state_is_locked_against_a_second_run_and_a_broken_lock_saves_nothing(self):
         slow = 'provisioner "local-exec" { command = "touch begun; for i in $(seq 600); do [ -e go ] || sleep 0.1; done" }'
         resource = f'variable "n" {{}}\nresource "terraform_data" "it" {{\ntriggers_replace = var.n\n{slow}\n}}\n'
@@ -99,12 +97,10 @@ class Recipes(unittest.TestCase):
             self.assertAlmostEqual(row["expires_at"] - row["timestamp"], 7 * 86_400e6, delta=60e6)
         return said
 
-    @needs("ccache")
     def test_ccache_finds_what_another_machine_compiled(self):
         said = self.compile_twice("ccache", "export CCACHE_DIR=$(mktemp -d -p .); ccache gcc -c a.c; ccache --print-stats")
         self.assertEqual([re.findall(r"remote_storage_hit\t(\d+)", it) for it in said], [["0"], ["1"]])
 
-    @needs("sccache")
     def test_sccache_finds_what_another_machine_compiled(self):
         once = """export SCCACHE_SERVER_UDS=$PWD/socket SCCACHE_IDLE_TIMEOUT=60
             trap 'sccache --stop-server > /dev/null' EXIT
@@ -113,6 +109,10 @@ class Recipes(unittest.TestCase):
                 grep -q '"cache_writes":1\\|"cache_hits":{"counts":{"C' stats && break || sleep 0.1; done; cat stats"""
         stats = [json.loads(it)["stats"] for it in self.compile_twice("sccache", once)]
         self.assertEqual([(it["cache_writes"], sum(it["cache_hits"]["counts"].values())) for it in stats], [(1, 0), (0, 1)])
+
+
+class Examples(InFolder):
+    """The recipes that run this project's examples."""
 
     def test_a_lock_excludes_others_and_its_numbers_fence_a_holder_that_stood_still(self):
         lock = f"{ROOT}/examples/recipes/lock.py {URL}/values/locks/report"

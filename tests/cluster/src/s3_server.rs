@@ -8,8 +8,7 @@
 //! - unset: `minio` is started, or `moto_server` if there is no `minio`.
 //!
 //! Programs are searched in `target/tools` and in the PATH. They run on a free port, with their data in a
-//! temporary folder. If there is no server, a test is skipped with a message, or fails if `TAKO_REQUIRE_S3`
-//! is set.
+//! temporary folder. A test that needs a server is marked `#[ignore]`, and fails if there is none.
 //!
 //! Invariant: a server that was started here stops with the test process, however that ends, and its folder
 //! is removed. The server's shell notices that its standard input closes, and kills the server by its own
@@ -18,7 +17,7 @@
 use std::{
     env, fs,
     fs::File,
-    io::{self, Write as _},
+    io,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::OnceLock,
@@ -29,7 +28,8 @@ use crate::{http::Request, ports::free_port, wait::within_deadline};
 /// The bucket of all tests. Each test uses its own prefix.
 pub const BUCKET: &str = "tako-test";
 
-const SKIPPED: &str = "SKIPPED: no S3 server found; to get one: examples/minio/get-minio.sh, or \
+const VARIABLE: &str = "TAKO_TEST_S3";
+const MISSING: &str = "no S3 server found; to get one: examples/minio/get-minio.sh, or \
     TAKO_TEST_S3=http://HOST:PORT; docs/internals/testing.md has more";
 const MINIO: &str = "minio";
 const MOTO: &str = "moto_server";
@@ -80,28 +80,36 @@ enum Program {
 }
 
 impl S3Server {
-    /// The server for a test. `None` if there is no server; this also prints a line on standard error.
+    /// True if `TAKO_TEST_S3` selects a server.
+    #[must_use]
+    pub fn is_selected() -> bool {
+        env::var_os(VARIABLE).is_some_and(|it| !it.is_empty())
+    }
+
+    /// A server; `None` if none is selected or installed.
     ///
     /// # Panics
-    /// If `TAKO_REQUIRE_S3` is set and there is no server, or if the server does not answer.
+    /// If the selected server is missing, or if the server does not answer.
     pub fn find() -> Option<Self> {
-        let named = env::var("TAKO_TEST_S3").unwrap_or_default();
+        let named = env::var(VARIABLE).unwrap_or_default();
         let programs: &[&str] = match named.as_str() {
             "" => &[MINIO, MOTO],
             "minio" => &[MINIO],
             "moto" | "google" => &[MOTO],
             "azurite" => &[AZURITE],
-            _ => &[],
+            url if url.starts_with("http://") || url.starts_with("https://") => &[],
+            other => panic!("{VARIABLE} is `{other}`; give a URL, minio, moto, azurite or google"),
         };
         let server = match Program::find(programs) {
             _ if programs.is_empty() => Self::named(named.trim_end_matches('/')),
             Some(Program::Moto(moto)) if named == "google" => Program::Google(moto).start(),
             Some(program) => program.start(),
             None => {
-                assert!(env::var_os("TAKO_REQUIRE_S3").is_none(), "{SKIPPED}");
-                // Write to standard error directly, because the test harness hides the captured output of
-                // passing tests.
-                let _ = writeln!(io::stderr(), "\n{SKIPPED}\n");
+                let cure = "`.ci/run servers`, `minio` and `clouds` install the servers";
+                assert!(
+                    named.is_empty(),
+                    "{VARIABLE} needs {programs:?}, which is missing; {cure}"
+                );
                 return None;
             }
         };
@@ -109,13 +117,22 @@ impl S3Server {
         Some(server)
     }
 
+    /// The server for a test.
+    ///
+    /// # Panics
+    /// If there is none, or if it does not answer.
+    #[must_use]
+    pub fn require() -> Self {
+        Self::find().expect(MISSING)
+    }
+
     /// One server for all tests of this process.
     ///
     /// # Panics
-    /// As [`Self::find`].
-    pub fn shared() -> Option<&'static Self> {
-        static SHARED: OnceLock<Option<S3Server>> = OnceLock::new();
-        SHARED.get_or_init(Self::find).as_ref()
+    /// As [`Self::require`].
+    pub fn shared() -> &'static Self {
+        static SHARED: OnceLock<S3Server> = OnceLock::new();
+        SHARED.get_or_init(Self::require)
     }
 
     /// True if the server was started here, and stops when this value is dropped.

@@ -1,7 +1,7 @@
 //! Runs from seeds, each in a process of its own. They repeat exactly, and the checkers find nothing.
 //!
-//! A debug build needs minutes for a seed with faults. So those tests are ignored by `cargo test`, and `.ci/run`
-//! runs them with an optimized simulator, which `TAKO_SIM` names.
+//! A debug build needs minutes for a seed with faults. So `.ci/run schedules` runs these tests
+//! with an optimized simulator, which `TAKO_SIM` names.
 
 use std::{
     env,
@@ -28,7 +28,6 @@ fn a_calm_cluster_shows_nothing_wrong() {
 }
 
 #[test]
-#[ignore = "long: .ci/run schedules"]
 fn a_few_seeds_of_every_scenario_show_nothing_wrong() {
     let output = simulator(&["--seeds", "20", "--from", "1000"]);
     let text = text(&output);
@@ -78,7 +77,6 @@ fn a_few_seeds_of_every_scenario_show_nothing_wrong() {
 }
 
 #[test]
-#[ignore = "long: .ci/run schedules"]
 fn a_seed_is_the_same_run_every_time() {
     let trace = |seed: &str| {
         let output = simulator(&["--seed", seed, "--scenario", "everything"]);
@@ -92,7 +90,6 @@ fn a_seed_is_the_same_run_every_time() {
 }
 
 #[test]
-#[ignore = "long: .ci/run schedules"]
 fn a_run_that_tells_what_happens_is_the_same_run() {
     let trace = |more: &[&str]| {
         let order = ["--child", "--seed", "9", "--scenario", "store"];
@@ -113,7 +110,6 @@ fn an_unknown_scenario_is_refused_with_those_there_are() {
 }
 
 #[test]
-#[ignore = "long: .ci/run schedules"]
 fn the_named_schedules_and_a_large_cluster_show_nothing_wrong() {
     for schedule in tako_sim::scenario::named_only() {
         let output = simulator(&["--seeds", "2", "--scenario", schedule.name]);
@@ -122,7 +118,6 @@ fn the_named_schedules_and_a_large_cluster_show_nothing_wrong() {
 }
 
 #[test]
-#[ignore = "long: .ci/run schedules"]
 fn an_idle_node_sends_no_more_in_a_cluster_of_twice_the_size() {
     let [small, large] = ["32", "64"].map(|nodes| {
         let costs: serde_json::Value =

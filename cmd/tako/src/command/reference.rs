@@ -1,4 +1,4 @@
-//! Keeps docs/reference/commands.md equal to the help texts. `TAKO_WRITE_DOCS=1 cargo test -p tako reference` writes the page.
+//! Keeps docs/reference/commands.md equal to the help texts. `TAKO_WRITE_DOCS=1 cargo test --workspace reference` writes the page.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -92,6 +92,6 @@ fn the_page_of_commands_is_what_the_program_says() {
     let written = std::fs::read_to_string(PAGE).expect("docs/reference/commands.md");
     assert!(
         written == page,
-        "docs/reference/commands.md is old: TAKO_WRITE_DOCS=1 cargo test -p tako reference"
+        "docs/reference/commands.md is old: TAKO_WRITE_DOCS=1 cargo test --workspace reference"
     );
 }

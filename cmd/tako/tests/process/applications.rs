@@ -9,7 +9,7 @@ use crate::{
 
 /// Runs a script of `tests/clients/sql`, which gets the folder of the tools and the port of a cluster.
 fn run(script: &str) {
-    let Some(tools) = clients() else { return };
+    let tools = clients();
     let cluster = Cluster::started(1);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut python = Command::new(tools.join("python/bin/python"));
@@ -24,16 +24,19 @@ fn run(script: &str) {
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn libsqls_clients_work_unchanged_and_the_guides_examples_print_what_they_show() {
     run("programs.py");
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn the_python_package_acts_like_sqlite3() {
     run("python/driver.py");
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn django_acts_as_on_a_file() {
     run("python/django_backend.py");
 }

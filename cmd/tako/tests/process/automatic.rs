@@ -92,8 +92,9 @@ fn a_joined_node_keeps_its_id_and_commands_still_work() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn a_cluster_sleeps_in_s3_and_one_empty_node_wakes_it() {
-    let Some(server) = S3Server::shared() else { return };
+    let server = S3Server::shared();
     let _calm = PROCESSORS.write();
     let mut cluster = Cluster::over_s3(0, server, "sleep");
     cluster.more = "autoscale: {max: 3, sleep_after: 3s}\n".to_owned();

@@ -479,8 +479,9 @@ fn a_scan_takes_the_endings_of_the_setting_and_reports_all_other_files() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn over_s3_a_scan_without_news_only_lists_and_a_row_needs_few_ranges() {
-    let Some(server) = S3Server::shared() else { return };
+    let server = S3Server::shared();
     let (url, (access_key_id, secret_access_key)) = (server.url("crawls"), server.keys());
     let settings = StoreSettings {
         endpoint: Some(server.endpoint.clone()),

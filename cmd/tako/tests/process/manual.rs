@@ -3,6 +3,7 @@
 use std::{path::Path, process::Command};
 
 #[test]
+#[ignore = "needs Python and curl"]
 fn each_command_of_the_tutorial_prints_what_the_page_shows() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/manual/tutorial");
     let run = Command::new(script).arg(env!("CARGO_BIN_EXE_tako")).output();

@@ -1,7 +1,6 @@
 //! Unmodified memcached clients with a cluster. `tests/clients/install` fetches them.
 
 use std::{
-    env,
     io::{self, Read, Write},
     net::TcpStream,
     path::{Path, PathBuf},
@@ -13,7 +12,6 @@ use tempfile::TempDir;
 
 use crate::support::{Cluster, free_port, must_get, must_put, tako};
 
-const SKIPPED: &str = "SKIPPED: clients in other languages; tests/clients/install fetches them";
 /// The tests of memccapable, without those that need a flush.
 const CAPABLE: [&str; 50] = [
     "ascii version",
@@ -85,16 +83,11 @@ fn cluster(more: &[&str]) -> (Cluster, u16) {
     (cluster, port.parse().expect("a port"))
 }
 
-/// Returns the folder with the memcached client libraries, if `tests/clients/install` has made it.
-pub(crate) fn clients() -> Option<PathBuf> {
+/// The folder into which `tests/clients/install` puts the clients.
+pub(crate) fn clients() -> PathBuf {
     let tools = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/clients");
-    if tools.join("rust").exists() {
-        return Some(tools);
-    }
-    assert!(env::var_os("TAKO_REQUIRE_CLIENTS").is_none(), "{SKIPPED}");
-    // Written directly to standard error, because the test harness hides the output of tests that pass.
-    let _ = writeln!(io::stderr(), "\n{SKIPPED}\n");
-    None
+    assert!(tools.join("rust").exists(), "the clients are missing; run tests/clients/install");
+    tools
 }
 
 /// Runs the Python and JavaScript scripts with the client libraries of these languages.
@@ -108,8 +101,9 @@ fn converse(tools: &Path, arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn unmodified_clients_find_what_they_expect() {
-    let Some(tools) = clients() else { return };
+    let tools = clients();
     let (mut cluster, port) = cluster(&[]);
     let at = ["127.0.0.1".to_owned(), port.to_string()];
     converse(&tools, &[&at[0], &at[1]]);
@@ -124,8 +118,9 @@ fn unmodified_clients_find_what_they_expect() {
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn unmodified_clients_log_in_by_sasl() {
-    let Some(tools) = clients() else { return };
+    let tools = clients();
     let folder = TempDir::new().expect("a folder");
     let file = folder.path().join("tokens.yaml");
     let file = file.to_str().expect("a plain name");

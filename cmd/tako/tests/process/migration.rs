@@ -51,8 +51,9 @@ fn a_cluster_moves_to_other_nodes_while_clients_write_and_nothing_fails_or_is_lo
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn over_s3_a_cluster_moves_to_other_nodes_and_nothing_fails_or_is_lost() {
-    let Some(server) = S3Server::shared() else { return };
+    let server = S3Server::shared();
     moves_to_other_nodes(Cluster::over_s3(4, server, "move"));
 }
 
@@ -84,8 +85,9 @@ fn a_migration_is_given_up_half_way_and_nothing_is_lost() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn over_s3_a_migration_is_given_up_half_way_and_nothing_is_lost() {
-    let Some(server) = S3Server::shared() else { return };
+    let server = S3Server::shared();
     is_given_up(Cluster::over_s3(4, server, "given-up"));
 }
 

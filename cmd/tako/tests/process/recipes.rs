@@ -13,9 +13,10 @@ use crate::{
     support::{Cluster, PROCESSORS, http, must_put},
 };
 
-/// Runs a script of `tests/clients/http`, which gets the folder of the tools and the port of a cluster.
-fn run(script: &str, nodes: usize) {
-    let Some(tools) = clients() else { return };
+/// Runs a script of `tests/clients/http`, which gets the folder of the tools and the port of a cluster before
+/// these arguments.
+fn run(script: &str, arguments: &[&str], nodes: usize) {
+    let tools = clients();
     let _busy = PROCESSORS.read();
     let mut cluster = Cluster::new(nodes);
     let files = cluster.var().with_file_name("files");
@@ -27,22 +28,34 @@ fn run(script: &str, nodes: usize) {
     let script =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/clients/http").join(script);
     let mut python = Command::new(tools.join("python/bin/python"));
-    must_run("Python", python.arg(script).arg(&tools).arg(cluster.proxy.to_string()));
+    must_run(
+        "Python",
+        python.arg(script).arg(&tools).arg(cluster.proxy.to_string()).args(arguments),
+    );
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
+fn the_recipes_for_locks_and_sessions_work() {
+    run("recipes.py", &["Examples"], 3);
+}
+
+#[test]
+#[ignore = "needs OpenTofu, ccache and sccache, which tests/clients/install gets with micromamba"]
 fn the_recipes_work_with_the_real_programs() {
-    run("recipes.py", 3);
+    run("recipes.py", &["Programs"], 3);
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn the_server_answers_as_its_description_says() {
-    run("described.py", 1);
+    run("described.py", &[], 1);
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn clients_that_are_generated_from_the_description_work() {
-    run("generated.py", 1);
+    run("generated.py", &[], 1);
 }
 
 #[test]

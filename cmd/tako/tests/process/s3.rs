@@ -18,8 +18,9 @@ use crate::{
 const GOSSIP: Duration = Duration::from_secs(5);
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn with_all_processes_killed_and_all_data_folders_deleted_everything_is_read_from_s3() {
-    let Some(server) = S3Server::shared() else { return };
+    let server = S3Server::shared();
     let _calm = PROCESSORS.write();
     let mut cluster = Cluster::over_s3(3, server, "process");
     cluster.start();
@@ -50,8 +51,9 @@ fn with_all_processes_killed_and_all_data_folders_deleted_everything_is_read_fro
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn all_disks_are_lost_under_load_and_the_log_has_all_but_the_last_writes() {
-    let Some(server) = S3Server::shared() else { return };
+    let server = S3Server::shared();
     let _calm = PROCESSORS.write();
     let mut cluster = Cluster::over_s3(3, server, "log");
     cluster.start();

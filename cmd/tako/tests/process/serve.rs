@@ -57,11 +57,9 @@ fn a_killed_launcher_leaves_no_process_and_the_next_one_waits_for_them() {
 }
 
 #[test]
+#[ignore = "needs IPv6 on loopback"]
 fn nodes_and_coordinators_are_reached_at_ipv6_addresses() {
-    if let Err(error) = TcpListener::bind("[::1]:0") {
-        eprintln!("SKIPPED: this machine has no IPv6 loopback: {error}");
-        return;
-    }
+    TcpListener::bind("[::1]:0").expect("IPv6 on loopback");
     let mut cluster = Cluster::new(3);
     let text = fs::read_to_string(cluster.config()).expect("readable");
     fs::write(cluster.config(), text.replace("[127.0.0.1,", "[\"::1\",")).expect("written");

@@ -97,8 +97,9 @@ fn the_commands_of_troughs_shell_and_the_new_ones_run_from_standard_input() {
 }
 
 #[test]
+#[ignore = "needs the clients of tests/clients/install"]
 fn python_reads_segments_and_the_shell_works_in_a_terminal() {
-    let Some(tools) = clients() else { return };
+    let tools = clients();
     let cluster = Cluster::started(1);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (script, arguments) in

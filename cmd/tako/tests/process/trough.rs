@@ -32,6 +32,7 @@ impl Node {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn the_python_client_answers_as_troughs_client_does() {
     let cluster = Cluster::new(1);
     let (node, http) = (Node::start(&cluster, &[]), cluster.nodes[0].0);
@@ -44,6 +45,7 @@ fn the_python_client_answers_as_troughs_client_does() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn with_tls_the_manager_returns_a_url_with_https() {
     let cluster = Cluster::new(1);
     let certs = cluster.config().with_file_name("certs");

@@ -733,6 +733,7 @@ fn every_cut_of_every_frame_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_flipped_bit_of_every_frame_is_survived() {
     for bytes in all_wires() {
         for bit in 0..bytes.len() * 8 {

@@ -24,6 +24,7 @@ fn outgoing(id: u64, frame: Frame) -> Outgoing {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn frames_of_all_sizes_arrive_in_order_through_a_narrow_pipe() {
     for pipe in [1, 7, 1 << 10, 1 << 20] {
         let sizes =

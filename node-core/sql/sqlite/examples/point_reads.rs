@@ -1,6 +1,6 @@
 //! Compares reads of single rows: a segment's session, and SQLite on a file in WAL mode.
 //!
-//!     cargo run --release -p tako-sqlite --example point_reads [ROWS]
+//!     cargo run --profile dist -p tako-sqlite --example point_reads [ROWS]
 //!
 //! Both run the same statement for random rows, in one thread: first with the key in its text, then prepared
 //! with a parameter. Prints the rates of the median round, and the range of the ratios.

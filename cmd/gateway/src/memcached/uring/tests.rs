@@ -13,12 +13,10 @@ use tokio::{
 
 use super::{BoxStream, CALLS_MAX, OF_THREAD, RECEIVE_BYTES, SEND_BYTES_MAX, join, start};
 
-/// Runs a test with a batch, unless the system has no io_uring.
+/// Runs a test with a batch.
 async fn with_batch(test: impl Future<Output = ()>) {
-    match start() {
-        Ok(()) => timeout(Duration::from_secs(60), test).await.expect("the test ends"),
-        Err(error) => eprintln!("SKIPPED, because there is no io_uring: {error}"),
-    }
+    start().expect("io_uring");
+    timeout(Duration::from_secs(60), test).await.expect("the test ends");
 }
 
 /// A batched stream with a small buffer in the kernel, and its client.
@@ -75,6 +73,7 @@ async fn fill(stream: &mut BoxStream) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn each_of_many_connections_gets_its_own_bytes_in_order() {
     with_batch(async {
         let mut talks = Vec::new();
@@ -89,6 +88,7 @@ async fn each_of_many_connections_gets_its_own_bytes_in_order() {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn a_write_that_found_no_room_is_sent_without_a_further_poll() {
     with_batch(async {
         let (mut server, mut client) = pair().await;
@@ -101,6 +101,7 @@ async fn a_write_that_found_no_room_is_sent_without_a_further_poll() {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn a_long_write_and_a_shutdown_wait_for_earlier_bytes() {
     with_batch(async {
         let (mut server, mut client) = pair().await;
@@ -117,6 +118,7 @@ async fn a_long_write_and_a_shutdown_wait_for_earlier_bytes() {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn a_dropped_stream_closes_although_its_client_does_not_read() {
     with_batch(async {
         // Each open socket holds its batch.
@@ -133,6 +135,7 @@ async fn a_dropped_stream_closes_although_its_client_does_not_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn a_reset_fails_the_read_and_later_writes() {
     with_batch(async {
         let (mut server, client) = pair().await;
@@ -148,6 +151,7 @@ async fn a_reset_fails_the_read_and_later_writes() {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn a_stream_goes_on_on_another_thread_with_a_read_in_any_state() {
     with_batch(async {
         for turns in 0..4 {
@@ -172,6 +176,7 @@ async fn a_stream_goes_on_on_another_thread_with_a_read_in_any_state() {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn connections_go_on_after_the_kernel_has_refused_a_batch() {
     with_batch(async {
         let (mut server, mut client) = pair().await;
@@ -187,6 +192,7 @@ async fn connections_go_on_after_the_kernel_has_refused_a_batch() {
 }
 
 #[tokio::test]
+#[ignore = "needs io_uring"]
 async fn a_read_gets_its_bytes_although_the_kernel_refuses_its_batch() {
     with_batch(async {
         let (mut server, mut client) = pair().await;

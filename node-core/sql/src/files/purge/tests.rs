@@ -212,11 +212,13 @@ async fn purge_and_search(life: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn the_bytes_of_a_purged_segment_leave_the_store_and_the_disk_without_later_writes() {
     purge_and_search(IN_STORE_MAX).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn the_bytes_of_a_purged_segment_leave_although_each_process_lives_only_minutes() {
     purge_and_search(20 * MINUTE).await;
 }

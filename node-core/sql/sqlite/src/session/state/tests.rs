@@ -124,6 +124,7 @@ proptest! {
     #![proptest_config(Config { rng_seed: RngSeed::Fixed(1), ..Config::default() })]
 
     #[test]
+    #[ignore = "long"]
     fn scripts_on_a_shared_connection_behave_as_on_new_ones(scripts in vec(any_script(), 2..10)) {
         let expected = results(&scripts, Connections::New);
         prop_assert_eq!(&results(&scripts, Connections::Shared), &expected);
