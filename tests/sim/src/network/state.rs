@@ -213,7 +213,8 @@ impl NetworkState {
         let mut connections = std::mem::take(&mut self.connections);
         for connection in connections.values_mut() {
             for side in 0..2 {
-                if connection.hosts[side] != *host || connection.sides[side].dead {
+                // What a process wrote before it closed a connection arrives, also if it ends meanwhile.
+                if connection.hosts[side] != *host || connection.sides[side].is_gone() {
                     continue;
                 }
                 let faults = self.faults(host, &connection.hosts[1 - side]);

@@ -195,6 +195,21 @@ async fn a_crashed_life_has_no_effect_and_the_next_listens_at_the_same_address()
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_bytes_of_a_closed_connection_outlive_their_process() {
+    for seed in 0..20 {
+        let (network, _) = network(seed);
+        network.set_faults(slow(false));
+        let (mut near, mut far, _listener) = pair(&network).await;
+        far.write_all(b"HTTP/1.1 200 OK").await.expect("open");
+        drop(far);
+        network.crash("b");
+        let mut text = String::new();
+        near.read_to_string(&mut text).await.expect("no reset");
+        assert_eq!(text, "HTTP/1.1 200 OK");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_crash_behind_a_cut_is_heard_of_after_the_heal() {
     let (network, _) = network(8);
     let (mut near, _far, _listener) = pair(&network).await;

@@ -173,8 +173,7 @@ impl NetworkState {
             Piece::Frame(bytes) => (bytes, true),
             Piece::Plain(bytes) => (bytes, false),
         };
-        let other = &connection.sides[1 - side];
-        let unheard = other.dead || other.dropped_at.is_some();
+        let unheard = connection.sides[1 - side].is_gone();
         let mut note = |what, delay| self.trace.note(from, to, bytes.len(), what, delay);
         if unheard {
             return note("unheard", Duration::ZERO);
@@ -259,6 +258,11 @@ impl Side {
     /// Makes a reset arrive at `at`, unless one arrives earlier.
     pub(super) fn reset_by(&mut self, at: Instant) {
         self.reset_at = Some(self.reset_at.map_or(at, |before| before.min(at)));
+    }
+
+    /// True if the side was dropped, or its host crashed.
+    pub(super) fn is_gone(&self) -> bool {
+        self.dead || self.dropped_at.is_some()
     }
 
     fn is_reset(&self, now: Instant) -> bool {
