@@ -1,0 +1,58 @@
+package main
+
+import "testing"
+
+// Operations that follow each other on one register.
+func inTurn(database string, operations ...operation) []operation {
+	for n := range operations {
+		operations[n].register = register{database, "k"}
+		operations[n].Began, operations[n].Ended = int64(10*n), int64(10*n+5)
+	}
+	return operations
+}
+
+func wrote(number int64, o outcome) operation {
+	return operation{Kind: write, Number: number, Outcome: o}
+}
+func saw(number int64) operation { return operation{Kind: read, Number: number, Outcome: done} }
+func set(expected, number int64, o outcome) operation {
+	return operation{Kind: compareAndSet, Expected: expected, Number: number, Outcome: o}
+}
+
+func TestOnlyPossibleHistoriesPass(t *testing.T) {
+	gap := func(database string) []operation {
+		return inTurn(database, set(0, 1, unknown), set(0, 2, unknown), saw(1), saw(2))
+	}
+	for name, it := range map[string]struct {
+		history           []operation
+		wrong, lost, gaps int
+	}{
+		"in order":                {inTurn("", saw(0), wrote(1, done), set(1, 2, done), set(1, 3, mismatch), saw(2)), 0, 0, 0},
+		"unknown, and never":      {inTurn("", wrote(1, done), wrote(2, unknown), saw(1)), 0, 0, 0},
+		"unknown, and late":       {inTurn("", wrote(1, unknown), saw(0), saw(1)), 0, 0, 0},
+		"unknown, and twice":      {inTurn("", wrote(1, unknown), saw(1), wrote(2, done), saw(1)), 1, 0, 0},
+		"refused, but stored":     {inTurn("", wrote(1, refused), saw(1)), 1, 0, 0},
+		"lost":                    {inTurn("d", wrote(1, done), saw(0)), 1, 1, 0},
+		"two winners":             {inTurn("", set(0, 1, done), set(0, 2, done)), 1, 0, 0},
+		"false mismatch":          {inTurn("", wrote(1, done), set(1, 2, mismatch)), 1, 0, 0},
+		"odd answer":              {inTurn("", wrote(1, odd)), 1, 0, 0},
+		"one unknown is no gap":   {inTurn("", wrote(1, done), set(0, 2, unknown), saw(2)), 1, 0, 0},
+		"the known gap of values": {gap(""), 0, 0, 1},
+		"SQL has no such gap":     {gap("d"), 1, 0, 0},
+	} {
+		if found := judge(it.history); len(found.Wrong) != it.wrong || found.LostWrites != it.lost || found.KnownGaps != it.gaps {
+			t.Errorf("%s: %+v", name, found)
+		}
+	}
+}
+
+func TestAHistoryNeedsRoomForBothPlantedFaults(t *testing.T) {
+	values := inTurn("", wrote(1, done), wrote(2, done), saw(2))
+	rows := inTurn("d", wrote(3, done), set(3, 4, done), saw(4))
+	if err := rejectsPlantedFaults(append(values, rows...)); err != nil {
+		t.Error(err)
+	}
+	if rejectsPlantedFaults(values) == nil {
+		t.Error("a history without SQL passed")
+	}
+}
