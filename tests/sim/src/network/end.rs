@@ -62,7 +62,8 @@ impl AsyncWrite for ConnectionEnd {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(self.shared.change(|state, _| state.check(self.at)))
+        // As with TCP, only a write or a read tells that the other side is gone.
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -203,6 +203,9 @@ async fn the_last_bytes_of_a_closed_connection_outlive_their_process() {
         far.write_all(b"HTTP/1.1 200 OK").await.expect("open");
         drop(far);
         network.crash("b");
+        tokio::time::sleep(SECOND).await;
+        // hyper flushes between its reads, and gives up an answer if that fails.
+        near.flush().await.expect("nothing to send");
         let mut text = String::new();
         near.read_to_string(&mut text).await.expect("no reset");
         assert_eq!(text, "HTTP/1.1 200 OK");

@@ -149,13 +149,6 @@ impl NetworkState {
         self.connections.len()
     }
 
-    /// Returns an error if a side already knows that it cannot write.
-    pub(super) fn check(&self, (number, side): (u64, usize)) -> io::Result<()> {
-        let connection = self.connections.get(&number);
-        let connection = connection.ok_or(io::ErrorKind::NotConnected)?;
-        self.check_open(connection, side)
-    }
-
     /// Sends a piece, and applies its fate.
     fn send(
         &mut self,
