@@ -1,5 +1,5 @@
 # A cluster in containers: three nodes, a coordinator and a proxy. MinIO is the object store, and an
-# OpenTelemetry collector gathers the metrics.
+# OpenTelemetry collector gathers the metrics and traces.
 #
 #   cargo build --profile dist --locked --package tako
 #   cmd/tako/package/image.sh target/dist/tako tako:latest
@@ -16,6 +16,9 @@ x-tako: &tako
     AWS_REGION: us-east-1
     AWS_ACCESS_KEY_ID: minioadmin
     AWS_SECRET_ACCESS_KEY: minioadmin
+    OTEL_EXPORTER_OTLP_ENDPOINT: http://collector:4318
+    # The collector reads /metrics, so they would count twice.
+    OTEL_METRICS_EXPORTER: none
   # Starts a process again if it fails, for example because the store is not ready yet.
   restart: on-failure
   # A node needs up to 30 s to finish its requests and to stop.

@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use tako_flatbuf::SegmentHead;
 use tako_node_core::replication::{FirstRound, QuorumClient};
 use tako_sqlite::Script;
+use tako_telemetry::{Active, Kind::Internal, child, resumed, within};
 use tako_types::Version;
 use tokio::{
     sync::{Semaphore, mpsc},
@@ -160,8 +161,10 @@ impl Writers {
         on_one_file(client, script, |script| async move {
             let (mut job, sender) = Job::new(script);
             job.expected = expected.clone();
+            let span = child(Internal, "sql commit");
+            job.trace = span.as_ref().map(Active::context);
             self.enqueue(client, id, Waiter::Script(job))?;
-            sender.answer().await
+            within(span, sender.answer()).await
         })
         .await
     }
@@ -268,8 +271,10 @@ impl Writers {
             }
             tries -= 1;
             let mut results = Vec::with_capacity(queue.batch.len());
+            // A span has one parent, so only the first traced script shows the calls that all share.
+            let trace = queue.batch.iter().find_map(|job| job.trace);
             let tried = match Attempt::new(self, client, id, queue) {
-                Ok(attempt) => attempt.commit(queue, &mut results, base).await,
+                Ok(attempt) => resumed(trace, attempt.commit(queue, &mut results, base)).await,
                 Err(error) => Err(error),
             };
             match tried {

@@ -13,6 +13,7 @@ use std::{collections::HashMap, hash::Hash, sync::Arc};
 use parking_lot::Mutex;
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{Moment, Script, ScriptError};
+use tako_telemetry::{Active, Context, Kind::Internal, child, resumed, within};
 use tako_types::Version;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -43,6 +44,8 @@ struct ReadSource {
 struct ReadJob {
     script: Script,
     limit: TimeLimit,
+    /// The span in which its sender waits, if that is traced.
+    trace: Option<Context>,
     answer: oneshot::Sender<Result<Answer, SegmentError>>,
 }
 
@@ -81,17 +84,20 @@ impl Reads {
         let limit = TimeLimit::of(&script);
         let token = script.token.clone();
         let source = ReadSource { id: id.clone(), at: script.at.clone() };
+        let span = child(Internal, "sql read");
+        let trace = span.as_ref().map(Active::context);
         let is_first = {
             let mut reads = self.waiting.lock();
             let waiting = reads.entry(source.clone()).or_default();
-            waiting.push(ReadJob { script, limit, answer });
+            waiting.push(ReadJob { script, limit, trace, answer });
             waiting.len() == 1
         };
         if is_first {
             // A task of its own, because the client that came first may leave.
             tokio::spawn(self.clone().read_batch(client.clone(), source, token));
         }
-        let answer = timeout_at(limit.ends, answered).await.map_err(|_| limit.reached())?;
+        let answer =
+            within(span, timeout_at(limit.ends, answered)).await.map_err(|_| limit.reached())?;
         let answer = answer.map_err(|_| SegmentError::Unavailable("the read ended".into()))?;
         answer.map_err(|error| limit.named_in(error))
     }
@@ -113,7 +119,10 @@ impl Reads {
             if jobs.is_empty() && !is_last {
                 (jobs, is_last) = self.next_batch(&source);
             }
-            match self.open_version(&client, &source, Lane::Short, token, lease).await {
+            // A span has one parent, so only the first traced script shows the calls that all share.
+            let trace = jobs.iter().find_map(|job| job.trace);
+            let opening = self.open_version(&client, &source, Lane::Short, token, lease);
+            match resumed(trace, opening).await {
                 Ok((lease, version)) => {
                     left = self.answer_batch(&client, id, lease, version, jobs).await;
                 }
@@ -229,7 +238,7 @@ impl Reads {
         self: Arc<Self>,
         client: Arc<QuorumClient>,
         id: SegmentId,
-        ReadJob { script, limit, mut answer }: ReadJob,
+        ReadJob { script, limit, mut answer, .. }: ReadJob,
     ) {
         let Some(pool) = &self.resources.pool else { return };
         let open = async {

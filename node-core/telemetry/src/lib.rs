@@ -20,6 +20,7 @@ mod tracer;
 
 pub use context::{Context, Parent};
 pub use span::{
-    Active, Kind, Span, Value, Within, child, current, entered, received, telling, under, within,
+    Active, Kind, Span, Value, Within, child, current, entered, received, resumed, telling, under,
+    within,
 };
 pub use tracer::{Sampler, SpanCounts, Tracer, install, tracer};

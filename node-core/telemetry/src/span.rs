@@ -240,7 +240,12 @@ where
 /// same trace. Useful for users of the client library that have their own spans.
 pub fn under<F: Future>(traceparent: &str, future: F) -> impl Future<Output = F::Output> {
     let parent = Parent::parse(traceparent).filter(|parent| parent.sampled);
-    within(parent.map(|parent| Active::of_others(parent.context)), future)
+    resumed(parent.map(|parent| parent.context), future)
+}
+
+/// Runs a future as part of a span of another task, which took `context` from [`current`].
+pub fn resumed<F: Future>(context: Option<Context>, future: F) -> impl Future<Output = F::Output> {
+    within(context.map(Active::of_others), future)
 }
 
 pin_project! {

@@ -1,4 +1,4 @@
-//! Counts requests and bytes of an object store; always on.
+//! Counts requests and bytes of an object store; always on. A read for a traced request also gets a span.
 //!
 //! Invariant: a request is counted whatever its outcome. The start of a multipart upload, each of its parts
 //! and its completion are one PUT each, as S3 bills them.
@@ -23,6 +23,7 @@ use object_store::{
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
     path::Path,
 };
+use tako_telemetry::{Active, Kind, child, telling};
 use tokio::task::coop::consume_budget;
 
 /// Requests and bytes since the store was opened.
@@ -93,17 +94,30 @@ struct Cells {
     failures: AtomicU64,
 }
 
+/// True also for an answer about the object's state, such as "not found".
+fn is_answered<T>(result: &Result<T>) -> bool {
+    matches!(
+        result,
+        Ok(_)
+            | Err(Error::NotFound { .. }
+                | Error::NotModified { .. }
+                | Error::AlreadyExists { .. }
+                | Error::Precondition { .. })
+    )
+}
+
+/// Runs a read in a span, if its request is traced. The span does not name the object, because a file's name is a key.
+fn traced<T>(read: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
+    telling(child(Kind::Client, "store read"), read, |span: &mut Active, result: &Result<T>| {
+        if !is_answered(result) {
+            span.fail("the object store has failed");
+        }
+    })
+}
+
 impl Cells {
     fn note<T>(&self, result: &Result<T>) {
-        let answered = matches!(
-            result,
-            Ok(_)
-                | Err(Error::NotFound { .. }
-                    | Error::NotModified { .. }
-                    | Error::AlreadyExists { .. }
-                    | Error::Precondition { .. })
-        );
-        if !answered {
+        if !is_answered(result) {
             Self::add(&self.failures, 1);
         }
     }
@@ -214,7 +228,7 @@ impl ObjectStore for CountingStore {
         Cells::add(&self.cells.gets, 1);
         consume_budget().await;
         let head = options.head;
-        let result = self.inner.get_opts(location, options).await;
+        let result = traced(self.inner.get_opts(location, options)).await;
         self.cells.note(&result);
         let result = result?;
         if !head {
@@ -226,7 +240,7 @@ impl ObjectStore for CountingStore {
 
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
         Cells::add(&self.cells.gets, ranges.len() as u64);
-        let result = self.inner.get_ranges(location, ranges).await;
+        let result = traced(self.inner.get_ranges(location, ranges)).await;
         self.cells.note(&result);
         let result = result?;
         Cells::add(&self.cells.get_bytes, result.iter().map(|bytes| bytes.len() as u64).sum());

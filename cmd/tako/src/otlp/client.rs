@@ -81,6 +81,20 @@ pub(super) fn file_of(signal: Signal, what: &str) -> Result<Option<Vec<u8>>, Str
     std::fs::read(&path).map(Some).map_err(|error| format!("{name}: {path}: {error}"))
 }
 
+/// Returns the headers of `--otlp-headers`.
+pub(super) fn headers_of(settings: &Settings) -> Result<HeaderMap, String> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in &settings.headers {
+        // The message does not show the value, because it may be a secret.
+        let wrong = || format!("--otlp-headers: {name} cannot be sent");
+        let header = HeaderName::try_from(name).map_err(|_| wrong())?;
+        let mut value = HeaderValue::try_from(value).map_err(|_| wrong())?;
+        value.set_sensitive(true);
+        headers.insert(header, value);
+    }
+    Ok(headers)
+}
+
 impl CollectorClient {
     /// Creates a client for the collector.
     pub(super) fn new(
@@ -103,15 +117,7 @@ impl CollectorClient {
             pem.extend_from_slice(&key);
             builder = builder.identity(Identity::from_pem(&pem).map_err(|e| innermost(&e))?);
         }
-        let mut headers = HeaderMap::new();
-        for (name, value) in &settings.headers {
-            // The message does not show the value, because it may be a secret.
-            let wrong = || format!("--otlp-headers: {name} cannot be sent");
-            let header = HeaderName::try_from(name).map_err(|_| wrong())?;
-            let mut value = HeaderValue::try_from(value).map_err(|_| wrong())?;
-            value.set_sensitive(true);
-            headers.insert(header, value);
-        }
+        let headers = headers_of(settings)?;
         let client = builder.build().map_err(|error| innermost(&error))?;
         Ok(Self { client, signal, deadline: deadline_of(signal), headers, heard })
     }

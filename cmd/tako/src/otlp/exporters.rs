@@ -10,9 +10,11 @@ use opentelemetry_otlp::{
     WithTonicConfig as _,
     tonic_types::transport::{Certificate, ClientTlsConfig, Identity},
 };
+use reqwest::header::HeaderMap;
+use tonic::{Request, metadata::MetadataMap, service::Interceptor};
 
 use super::{
-    client::{CollectorClient, Heard, deadline_of, file_of},
+    client::{CollectorClient, Heard, deadline_of, file_of, headers_of},
     settings::{Settings, Signal},
 };
 
@@ -24,7 +26,22 @@ fn patience() -> RetryPolicy {
 }
 
 fn speaks_grpc(signal: Signal) -> bool {
-    signal.variable("PROTOCOL").is_some_and(|(_, protocol)| protocol.eq_ignore_ascii_case("grpc"))
+    let Some((name, protocol)) = signal.variable("PROTOCOL") else { return false };
+    let is_grpc = protocol.eq_ignore_ascii_case("grpc");
+    if !is_grpc && !protocol.eq_ignore_ascii_case("http/protobuf") {
+        tracing::warn!("{name}: {protocol} is not supported; using http/protobuf");
+    }
+    is_grpc
+}
+
+/// Adds headers to each call of gRPC. Unlike the builder's `with_metadata`, it replaces those of the environment.
+fn adding(headers: HeaderMap) -> impl Interceptor + Clone {
+    move |mut request: Request<()>| {
+        let mut all = std::mem::take(request.metadata_mut()).into_headers();
+        all.extend(headers.clone());
+        *request.metadata_mut() = MetadataMap::from_headers(all);
+        Ok(request)
+    }
 }
 
 /// Returns the collector's address without secrets, for logs.
@@ -62,6 +79,7 @@ macro_rules! exporter {
         let built = if speaks_grpc(signal) {
             let mut builder = $kind::builder()
                 .with_tonic()
+                .with_interceptor(adding(headers_of(settings)?))
                 .with_retry_policy(patience())
                 .with_timeout(deadline_of(signal));
             if is_encrypted(settings, signal) {

@@ -3,6 +3,7 @@
 use std::{fs, io::Write as _, net::TcpListener};
 
 use opentelemetry_proto::tonic::trace::v1::{Span, span::SpanKind};
+use serde_json::json;
 use tako_node_core::client::{Client, under};
 
 use crate::{
@@ -138,8 +139,48 @@ fn a_cold_read_shows_that_it_went_to_the_snapshot() {
         let spans = collector.trace(2);
         spans.iter().any(|(_, span)| span.name == "GET /values/{key}").then_some(spans)
     });
-    let names: Vec<&str> = spans.iter().map(|(_, span)| span.name.as_str()).collect();
+    // The node's disk may or may not have the table.
+    let names = spans.iter().map(|(_, span)| span.name.as_str());
+    let names: Vec<&str> = names.filter(|name| *name != "store read").collect();
     assert_eq!(names, ["snapshot read", "read", "GET /values/{key}"], "in the order of their ends");
+}
+
+/// Goal: a trace goes on where its request is handed to another task: in batches, and in SQL.
+#[test]
+fn traces_of_batches_and_of_sql_reach_the_replicas() {
+    let collector = Collector::start();
+    let mut cluster = telling(&collector.url(), 3);
+    cluster.start();
+    must_be_ready(cluster.proxy);
+    let post = |trace: u128, path: &str, body: &str| {
+        let header = format!("traceparent: 00-{trace:032x}-00000000000000cc-01\r\n");
+        let answer = http_with("POST", cluster.proxy, path, &header, body.as_bytes());
+        let (status, text) = answer.expect("an answer");
+        assert_eq!(status, 200, "{}", String::from_utf8_lossy(&text));
+        serde_json::from_slice::<serde_json::Value>(&text).unwrap_or_default()
+    };
+    post(1, "/batch", r#"{"op":"put","key":"k","value":"v"}"#);
+    post(2, "/sql/db", "CREATE TABLE t (n)");
+    post(3, "/sql/db?read", "SELECT * FROM t");
+    let mut answer = serde_json::Value::Null;
+    for (trace, sql) in [(4, "BEGIN IMMEDIATE"), (4, "INSERT INTO t VALUES (1)"), (5, "COMMIT")] {
+        let requests = json!([{"type": "execute", "stmt": {"sql": sql}}]);
+        let body = json!({"baton": answer["baton"], "requests": requests});
+        answer = post(trace, "/db/db/v3/pipeline", &body.to_string());
+    }
+    let expected: [(u128, &[&str]); 5] = [
+        (1, &["write", "journal commit"]),
+        (2, &["sql commit", "journal commit"]),
+        (3, &["sql read", "Replica/Get"]),
+        (4, &["sql turn"]),
+        (5, &["sql commit", "journal commit"]),
+    ];
+    for (trace, names) in expected {
+        wait_for(&format!("{names:?} in trace {trace}"), || {
+            let spans = collector.trace(trace);
+            names.iter().all(|name| spans.iter().any(|it| it.1.name == *name)).then_some(())
+        });
+    }
 }
 
 /// Goal: the log lines of a traced request contain the trace's id.

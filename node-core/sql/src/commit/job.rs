@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use tako_sqlite::Script;
+use tako_telemetry::Context;
 use tokio::{
     sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, oneshot},
     time::{Instant, sleep_until},
@@ -26,6 +27,8 @@ pub(crate) struct Job {
     pub(super) lane: Lane,
     limit: TimeLimit,
     pub(super) since: Instant,
+    /// The span in which its sender waits, if that is traced.
+    pub(super) trace: Option<Context>,
     /// Its place among those that wait for open transactions.
     pub(super) room: Option<OwnedSemaphorePermit>,
     /// Dropped before `held`, so a sender that gets the lock sees if the writer has ended.
@@ -54,6 +57,7 @@ impl Job {
                 lane,
                 limit,
                 since,
+                trace: None,
                 room: None,
                 answer,
                 lock,

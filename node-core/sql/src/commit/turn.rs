@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use tako_flatbuf::SegmentHead;
 use tako_node_core::replication::QuorumClient;
+use tako_telemetry::{Active, Context, Kind::Internal, child, resumed, within};
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -41,6 +42,8 @@ pub(crate) struct Turn {
 struct Commit {
     session: Private,
     ran: Ran,
+    /// The span in which the transaction waits, if its request is traced.
+    trace: Option<Context>,
     answer: oneshot::Sender<Result<(), StreamError>>,
 }
 
@@ -53,9 +56,13 @@ impl Turn {
     /// Stores the changes of a session, and gives the turn back.
     pub(crate) async fn commit(self, session: Private, ran: Ran) -> Result<(), StreamError> {
         let (answer, answered) = oneshot::channel();
+        let span = child(Internal, "sql commit");
+        let trace = span.as_ref().map(Active::context);
         // If this fails, so does the wait.
-        let _ = self.back.send(Commit { session, ran, answer });
-        answered.await.unwrap_or_else(|_| Err(StreamError::unknown("the writer has ended")))
+        let _ = self.back.send(Commit { session, ran, trace, answer });
+        within(span, answered)
+            .await
+            .unwrap_or_else(|_| Err(StreamError::unknown("the writer has ended")))
     }
 }
 
@@ -73,7 +80,8 @@ impl Writers {
         self.enqueue(client, id, Waiter::Transaction(ask))?;
         let late =
             |_| StreamError::busy(&format!("other transactions kept it for {PATIENCE:?}; retry"));
-        Ok(timeout(PATIENCE, given).await.map_err(late)?.map_err(|_| crowded())??)
+        let given = within(child(Internal, "sql turn"), timeout(PATIENCE, given)).await;
+        Ok(given.map_err(late)?.map_err(|_| crowded())??)
     }
 
     /// Waits for the turn, to change the head without a commit.
@@ -126,8 +134,9 @@ impl Writers {
             never = wanted_elsewhere => never,
             never = queue.hold(&self.waiters, &wanted) => match never {},
         };
-        let Ok(Commit { session, ran, answer }) = returned else { return };
-        let committed = self.commit_transaction(client, id, session.content(), &ran, base).await;
+        let Ok(Commit { session, ran, trace, answer }) = returned else { return };
+        let committing = self.commit_transaction(client, id, session.content(), &ran, base);
+        let committed = resumed(trace, committing).await;
         if let (Ok(()), Some(Base { version, head, .. })) = (&committed, &base) {
             // Before the answer, so that the client's next transaction finds it.
             session.keep(Some(ContentId::of(*version, head)));

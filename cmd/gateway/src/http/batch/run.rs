@@ -19,6 +19,7 @@ use futures::{
 };
 use serde_json::{Value, json};
 use tako_node_core::budget::Share;
+use tako_telemetry::{current, resumed};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -109,7 +110,7 @@ pub(super) fn answers(
         sender,
         lag: Lag::default(),
     };
-    let task = AbortOnDropHandle::new(tokio::spawn(batch.run()));
+    let task = AbortOnDropHandle::new(tokio::spawn(resumed(current(), batch.run())));
     Body::from_stream(stream::try_unfold((pieces, task), async |(mut pieces, task)| {
         match pieces.recv().await {
             Some(piece) => Ok(Some((piece, (pieces, task)))),
