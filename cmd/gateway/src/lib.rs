@@ -27,7 +27,7 @@ mod stream;
 mod trough;
 mod value_cache;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use bytes::Bytes;
 use tako_flatbuf::{Certificates, Record};
@@ -63,6 +63,9 @@ pub struct GatewayOptions {
     pub head_timeout: std::time::Duration,
     /// Events for `GET /events`. Closing the log at the process's stop ends the requests that wait.
     pub events: Arc<EventLog>,
+    /// Set when the process is told to stop, before its ports close. Then `/readyz` fails, and each answer ends its
+    /// connection.
+    pub is_stopping: Arc<AtomicBool>,
     /// Tokens with their rights. `None` gives every client all rights.
     pub access: Option<Arc<Access>>,
     /// The names under which the HTTP ports serve requests.
@@ -96,6 +99,7 @@ impl Default for GatewayOptions {
             // first, a client whose request is under way would get a 502.
             head_timeout: std::time::Duration::from_secs(620),
             events: Arc::new(EventLog::new("")),
+            is_stopping: Arc::default(),
             access: None,
             hosts: Hosts::default(),
             certificates: None,

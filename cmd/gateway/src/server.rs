@@ -2,13 +2,17 @@
 //!
 //! The caller opens the port. Streams arrive ready for use (TCP's with `TCP_NODELAY`).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use axum::{
     Router,
-    http::{Request, header},
+    http::{HeaderValue, Request, StatusCode, header},
+    response::Response,
 };
-use futures::future::BoxFuture;
+use futures::{TryFutureExt as _, future::BoxFuture};
 use hyper::{
     body::Incoming,
     server::conn::http1,
@@ -75,11 +79,15 @@ pub(crate) fn serve_routes<'a>(
             let shutdown = shutdown.child_token();
             let takeover = Takeover { shutdown: shutdown.clone(), work: Arc::default() };
             let work = takeover.work.clone();
+            let is_stopping = gateway.options.is_stopping.clone();
             let service = service_fn(move |mut request: Request<Incoming>| {
                 if request.headers().contains_key(header::UPGRADE) {
                     request.extensions_mut().insert(takeover.clone());
                 }
-                routes.call(request)
+                let is_last = is_stopping.load(Ordering::Relaxed);
+                routes
+                    .call(request)
+                    .map_ok(move |answer| if is_last { as_last(answer) } else { answer })
             });
             let mut builder = http1::Builder::new();
             builder
@@ -112,6 +120,15 @@ pub(crate) fn serve_routes<'a>(
         })
         .await;
     })
+}
+
+/// Makes an answer the last of its connection. Behind a load balancer that only forwards TCP, a client would otherwise
+/// stay with this process until the port closes, and lose the request that it sends in that moment.
+fn as_last(mut answer: Response) -> Response {
+    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+        answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    answer
 }
 
 /// Serves at most `connections_max` connections at one time, each with `connection`. After the

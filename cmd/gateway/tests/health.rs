@@ -1,6 +1,9 @@
 //! Tests of `/healthz`, `/readyz`, `/cluster` and `/events`.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use crate::common::{Place, configuration, eventually};
 use tako_gateway::{Event, EventLog, GatewayOptions};
@@ -30,6 +33,23 @@ async fn a_node_is_healthy_at_once_and_ready_when_its_quorum_is_there() {
     eventually("one is missed", async || all().await.status == 503).await;
     all().await.problem(503, "2 of its replicas");
     assert_eq!(place.get("/readyz").await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_process_is_not_ready_and_ends_each_connection_with_its_answer() {
+    let options = GatewayOptions::default();
+    let is_stopping = options.is_stopping.clone();
+    let place = Place::with(options).await;
+    let mut client = place.client().await;
+    assert_eq!(client.ask("GET", "/readyz", "", b"").await.header("connection"), None);
+    is_stopping.store(true, Ordering::Relaxed);
+    let answer = client.ask("PUT", "/values/k", "", b"v").await;
+    assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
+    assert!(client.end().await.is_empty());
+    for path in ["/readyz", "/readyz?replicas=all"] {
+        place.get(path).await.problem(503, "stopping");
+    }
+    assert_eq!(place.get("/healthz").await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,11 +3,14 @@
 //! This module only parses. The arguments of one subcommand are defined in that subcommand's file. The texts
 //! here are the output of `--help`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::{Args, Parser, Subcommand};
 use tako_node_core::configuration::ConfigSource;
-use tako_types::config::Address;
+use tako_types::config::{Address, parse_duration};
 
 use crate::{
     cluster::ClusterArgs,
@@ -30,6 +33,7 @@ use crate::{
     logs::LogArgs,
     otlp::OtlpArgs,
     security::TlsArgs,
+    signals::Notice,
 };
 
 const AFTER_HELP: &str = "\
@@ -135,6 +139,32 @@ impl ProcessArgs {
     /// Returns the folder as an absolute path, because store URLs are built from it.
     pub(crate) fn folder(&self) -> Result<PathBuf, Failure> {
         absolute(&self.var)
+    }
+}
+
+/// The variable of `--stop-delay`. Earlier releases ignore it, but would refuse the argument.
+pub(crate) const STOP_DELAY: &str = "TAKO_STOP_DELAY";
+
+/// The way in which a node or proxy leaves its load balancer.
+#[derive(Debug, Args)]
+pub(crate) struct StopArgs {
+    /// After SIGTERM or SIGINT, fail /readyz but serve on for this time, so that load balancers notice
+    #[arg(long, value_name = "TIME", value_parser = delay, default_value = "0s", env = STOP_DELAY,
+        hide_env_values = true)]
+    stop_delay: Duration,
+}
+
+impl StopArgs {
+    pub(crate) fn notice(&self) -> Notice {
+        Notice::of(self.stop_delay)
+    }
+}
+
+/// Parses a duration that may be zero or empty.
+fn delay(text: &str) -> Result<Duration, String> {
+    match text.trim() {
+        "" | "0" | "0s" => Ok(Duration::ZERO),
+        text => parse_duration(text),
     }
 }
 

@@ -17,7 +17,7 @@ use tako_segments::Segments;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::{failure::Failure, security::Security, sql_worker::worker_threads};
+use crate::{failure::Failure, security::Security, signals::Notice, sql_worker::worker_threads};
 
 /// The open ports for clients. Without any port, the process serves no clients.
 #[derive(Default)]
@@ -39,6 +39,8 @@ pub(crate) struct ClientListeners {
     pub(crate) value_cache: Option<Arc<ValueCache>>,
     /// Takes the orders of `PUT /admin/claim` at a node.
     pub(crate) weight_orders: Option<mpsc::Sender<WeightOrder>>,
+    /// Tells that the ports will close.
+    pub(crate) notice: Notice,
 }
 
 /// Opens the file of `--failed-writes`. This happens before anything else starts.
@@ -114,6 +116,7 @@ impl ClientListeners {
             hosts: security.hosts(configured.into_iter().chain([self.host])),
             version: crate::VERSION,
             events: events.clone(),
+            is_stopping: self.http.as_ref().map(|_| self.notice.subscribe()).unwrap_or_default(),
             access: security.access.clone(),
             certificates: security.certificates.clone(),
             memcached_prefix: self.memcached_prefix,

@@ -1,12 +1,17 @@
 //! Turns signals into a shutdown: the first one asks for an orderly end, the second ends the process at once.
 //!
-//! In a process that `tako cluster` started, the end of standard input counts as the first signal. Thus no
+//! A process that serves clients gives them [`Notice`] first, so that load balancers can leave it out.
+//!
+//! In a process that `tako cluster` started, the end of standard input begins the shutdown too. Thus no
 //! process outlives a launcher that was killed.
 
 use std::{
     io::{self, Read as _},
     process::ExitCode,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -68,14 +73,49 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| Failure::unavailable(format!("cannot receive signals: {error}")))
 }
 
-/// Returns a token that the first signal cancels. A second signal ends the process.
-pub(crate) fn shutdown(stop_with_parent: bool) -> Result<CancellationToken, Failure> {
+/// The time between the first signal and the shutdown, in which a process serves on but is not ready.
+#[derive(Clone, Default)]
+pub(crate) struct Notice {
+    delay: Duration,
+    /// False while the process starts, and if it has no HTTP port. Then no load balancer can know it.
+    has_readers: Arc<AtomicBool>,
+    is_given: Arc<AtomicBool>,
+}
+
+impl Notice {
+    pub(crate) fn of(delay: Duration) -> Self {
+        Self { delay, ..Self::default() }
+    }
+
+    /// Returns a flag that the first signal sets. From now on, the shutdown waits for the delay.
+    pub(crate) fn subscribe(&self) -> Arc<AtomicBool> {
+        self.has_readers.store(true, Ordering::Relaxed);
+        self.is_given.clone()
+    }
+
+    async fn give(&self) {
+        self.is_given.store(true, Ordering::Relaxed);
+        if self.has_readers.load(Ordering::Relaxed) && !self.delay.is_zero() {
+            tracing::info!("/readyz fails from now on; serving for {:?} more", self.delay);
+            tokio::time::sleep(self.delay).await;
+        }
+    }
+}
+
+/// Returns a token that the first signal cancels, after the notice. A second signal ends the process.
+pub(crate) fn shutdown(
+    stop_with_parent: bool,
+    notice: Notice,
+) -> Result<CancellationToken, Failure> {
     let token = CancellationToken::new();
     let mut stops = Stops::new()?;
     let stopping = token.clone();
     tokio::spawn(async move {
         stops.next().await;
-        stopping.cancel();
+        tokio::spawn(async move {
+            notice.give().await;
+            stopping.cancel();
+        });
         stops.next().await;
         tracing::warn!("stopped at once by a second signal");
         std::process::exit(AT_ONCE.into());

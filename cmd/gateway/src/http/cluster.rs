@@ -1,6 +1,6 @@
 //! `/healthz`, `/readyz` and `/cluster`: the state of this process and of its cluster.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use axum::{
     Json,
@@ -31,10 +31,13 @@ pub(super) async fn on_healthz(gateway: &Gateway) -> Response {
 }
 
 /// Answers 200 if every partition has enough replicas for its quorums, or the cluster sleeps. With `?replicas=all`, all
-/// replicas must serve. Otherwise answers 503 with the missing ones.
+/// replicas must serve. Otherwise answers 503 with the missing ones. A process that stops always answers 503.
 pub(super) async fn on_readyz(gateway: &Gateway, uri: &Uri) -> Response {
     let is_all = |text: &str| (text == "all").then_some(());
     let found = match Query::of(uri).parsed("replicas", is_all, "use all, or leave it out") {
+        Ok(_) if gateway.options.is_stopping.load(Ordering::Relaxed) => {
+            Err("this process is stopping".to_owned())
+        }
         Ok(Some(())) => gateway.serving.completeness(),
         Ok(None) => gateway.readiness.check(&gateway.serving),
         Err(problem) => return problem.into_response(),

@@ -150,6 +150,8 @@ impl Children {
             // secrets.
             .envs(otlp.environment())
             .env(THREADS, threads)
+            // All of them stop together, so a load balancer has no other one to turn to.
+            .env_remove(crate::arguments::STOP_DELAY)
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -66,7 +66,7 @@ pub(crate) struct CoordinatorArgs {
 }
 
 pub(crate) async fn run(args: CoordinatorArgs, events: Arc<EventLog>) -> Result<ExitCode, Failure> {
-    let shutdown = signals::shutdown(args.process.stop_with_parent)?;
+    let shutdown = signals::shutdown(args.process.stop_with_parent, signals::Notice::default())?;
     // Installed now, because a SIGHUP or SIGUSR1 during the start would otherwise end the process.
     let looks = signals::Looks::new()?;
     let config = check::load(&args.config)?;

@@ -1,7 +1,7 @@
 //! `tako node`: runs one node, with its RPC port and, if configured, its ports for clients.
 //!
-//! Order of a shutdown: a joined node hands its partitions over. Then refuse new HTTP requests, complete open
-//! ones, drain the node, close it.
+//! Order of a shutdown: `/readyz` fails, and `--stop-delay` passes. A joined node hands its partitions over. Then
+//! refuse new HTTP requests, complete open ones, drain the node, close it.
 
 mod claim;
 mod join;
@@ -31,7 +31,8 @@ use tokio_util::sync::CancellationToken;
 use super::seed;
 use crate::{
     arguments::{
-        ConfigSourceArgs, ProcessArgs, TROUGH_PORTS, host, host_and_port, key_prefix, trough_ports,
+        ConfigSourceArgs, ProcessArgs, StopArgs, TROUGH_PORTS, host, host_and_port, key_prefix,
+        trough_ports,
     },
     client_listeners::{ClientListeners, kept_in},
     failure::Failure,
@@ -61,8 +62,9 @@ AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.
 With --join, the coordinator assigns an id, which is kept in VAR/join. At SIGTERM, such a node first
 hands its partitions to the others. If that or the drain does not end, the exit code is not 0: keep VAR.
 
-Signals: SIGTERM or SIGINT drains the node and ends it; a second one ends it at once, without loss of
-acknowledged writes. SIGHUP or SIGUSR1 looks for a new configuration at once. Exit codes: tako --help.";
+Signals: SIGTERM or SIGINT makes /readyz fail. After --stop-delay, the node drains and ends. A second
+signal ends it at once, without loss of acknowledged writes. SIGHUP or SIGUSR1 looks for a new
+configuration at once. Exit codes: tako --help.";
 
 /// Arguments of `tako node`.
 #[derive(Debug, Args)]
@@ -79,6 +81,8 @@ pub(crate) struct NodeArgs {
     process: ProcessArgs,
     #[command(flatten)]
     access: AccessArgs,
+    #[command(flatten)]
+    stop: StopArgs,
     /// The object store: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder
     #[arg(long, value_name = "URL")]
     store: Option<String>,
@@ -119,7 +123,8 @@ pub(crate) struct NodeArgs {
 
 pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCode, Failure> {
     let upkeep = LowPriority::start()?;
-    let shutdown = signals::shutdown(args.process.stop_with_parent)?;
+    let notice = args.stop.notice();
+    let shutdown = signals::shutdown(args.process.stop_with_parent, notice.clone())?;
     let looks = signals::Looks::new()?;
     let failed_writes = kept_in(args.failed_writes.as_deref())?;
     let security = Security::open(args.process.insecure, &args.process.tls, &args.access)?;
@@ -193,6 +198,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     }
     client_listeners.memcached_prefix = args.memcached_prefix.into();
     client_listeners.failed_writes = failed_writes;
+    client_listeners.notice = notice;
     client_listeners.spool = var.clone();
     client_listeners.segments = Some(segments.clone());
     let (weight_orders, ordered_weights) = tokio::sync::mpsc::channel(1);

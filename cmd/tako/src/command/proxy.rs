@@ -14,7 +14,9 @@ use tako_types::{NodeId, SystemClock, config::parse_size};
 
 use super::{node::memory::tend, seed};
 use crate::{
-    arguments::{ConfigSourceArgs, ProcessArgs, TROUGH_PORTS, host, key_prefix, trough_ports},
+    arguments::{
+        ConfigSourceArgs, ProcessArgs, StopArgs, TROUGH_PORTS, host, key_prefix, trough_ports,
+    },
     client_listeners::{ClientListeners, kept_in},
     failure::Failure,
     listen::ListenOverride,
@@ -32,8 +34,9 @@ Examples:
 A proxy keeps no data. Run as many as you like behind a load balancer that asks /readyz. Known
 configurations are in VAR/etc/proxy-ID.
 
-Signals: SIGTERM or SIGINT completes open requests and ends the proxy; a second one ends it at once.
-SIGHUP or SIGUSR1 looks for a new configuration at once. Exit codes: tako --help.";
+Signals: SIGTERM or SIGINT makes /readyz fail. After --stop-delay, the proxy completes open requests
+and ends. A second signal ends it at once. SIGHUP or SIGUSR1 looks for a new configuration at once.
+Exit codes: tako --help.";
 
 /// Arguments of `tako proxy`.
 #[derive(Debug, Args)]
@@ -48,6 +51,8 @@ pub(crate) struct ProxyArgs {
     process: ProcessArgs,
     #[command(flatten)]
     access: AccessArgs,
+    #[command(flatten)]
+    stop: StopArgs,
     /// Address to listen at
     #[arg(long, value_name = "HOST", value_parser = host, default_value = "127.0.0.1")]
     host: String,
@@ -78,7 +83,8 @@ pub(crate) struct ProxyArgs {
 }
 
 pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCode, Failure> {
-    let shutdown = signals::shutdown(args.process.stop_with_parent)?;
+    let notice = args.stop.notice();
+    let shutdown = signals::shutdown(args.process.stop_with_parent, notice.clone())?;
     let looks = signals::Looks::new()?;
     // Ports are opened first, because a port in use can then be reported without any configuration.
     let ports = (Some(args.port), args.memcached_port);
@@ -89,6 +95,7 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     let mut client_listeners = ClientListeners::open(&args.host, ports, &security).await?;
     client_listeners.memcached_prefix = args.memcached_prefix.into();
     client_listeners.failed_writes = failed_writes;
+    client_listeners.notice = notice;
     client_listeners.spool = args.process.folder()?;
     crate::temporary::choose_folder(&client_listeners.spool);
     let sql = crate::sql_worker::options()

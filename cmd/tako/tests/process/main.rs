@@ -36,6 +36,7 @@ mod shrink;
 mod sleep;
 mod sql;
 mod status;
+mod stop_delay;
 mod strangers;
 mod support;
 mod terraform;
