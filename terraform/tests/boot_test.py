@@ -132,8 +132,8 @@ class Autoscaling(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def serve(handler, context=None):
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
+def serve(handler, context=None, host="127.0.0.1"):
+    server = http.server.ThreadingHTTPServer((host, 0), handler)
     if context:
         server.socket = context.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -300,11 +300,17 @@ class Boot(unittest.TestCase):
         self.assertIn("SHA-256", done.stderr)
         self.assertEqual(list((self.root / "usr/local/bin").iterdir()), [])
 
+    def test_names_a_binary_that_is_missing(self):
+        done = self.run_boot(binary={"name": "tako", "url": "s3://releases/absent", "sha256": "0" * 64})
+        self.assertIn("s3://releases/absent", done.stderr)
+        self.assertIn("NoSuchKey", done.stderr)
+
     def test_is_not_ready_before_secrets_have_values(self):
         empty = self.secrets.create_secret(Name="empty")["ARN"]
         done = self.run_boot(secrets={"tls": empty})
         self.assertEqual(done.returncode, 1)
         self.assertIn("not ready yet", done.stderr)
+        self.assertIn(empty, done.stderr)
         self.assertFalse((self.root / "etc/tako/env").exists(), "the process must not start")
         pems = json.dumps({"ca": self.ca, "cert": self.cert, "key": self.key})
         self.secrets.put_secret_value(SecretId=empty, SecretString=pems)
@@ -368,9 +374,9 @@ class Launch(unittest.TestCase):
             self.addCleanup(stop, autoscaling)
             self.addCleanup(stop, metadata)
 
-            def run(port):
+            def run(port, **more):
                 launch = {"group": "shop-proxy", "hook": "serves", "port": port}
-                told = {"region": REGION, "launch": launch}
+                told = {"region": REGION, "launch": launch, **more}
                 (root / "etc/tako/boot.json").write_text(json.dumps(told))
                 command = [sys.executable, TEMPLATES / "in_service.py", "--tries", "1"]
                 environment = {
@@ -405,6 +411,18 @@ class Launch(unittest.TestCase):
 
             again = run(proxy.server_port)
             self.assertIn("autoscaling has no hook to end", again.stderr)
+
+            # A joining node listens only at the name that it advertises.
+            Autoscaling.ended.clear()
+            metadata.RequestHandlerClass = type(
+                "Metadata",
+                (MetadataService,),
+                {"ANSWERS": {**MetadataService.ANSWERS, "/latest/meta-data/local-hostname": "127.0.0.2"}},
+            )
+            node = serve(Serving, context, "127.0.0.2")
+            self.addCleanup(stop, node)
+            joined = run(node.server_port, leave={"group": "shop-node", "hook": "left"})
+            self.assertEqual(joined.returncode, 0, joined.stderr)
 
 
 class Leave(unittest.TestCase):

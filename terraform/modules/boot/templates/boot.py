@@ -10,6 +10,7 @@ Uses only Python's standard library, so that nothing is installed from the inter
 Not here: the disk (disk.sh), running the process (the units), the end of a launch (in_service.py).
 """
 import argparse
+import contextlib
 import datetime
 import grp
 import hashlib
@@ -25,6 +26,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from collections.abc import Iterator
 from typing import Any
 
 WAIT_SECONDS = 10
@@ -35,6 +37,16 @@ EMPTY = hashlib.sha256(b"").hexdigest()
 
 def log(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
+
+
+@contextlib.contextmanager
+def fetching(what: str) -> Iterator[None]:
+    """Adds the name of a secret or an object to an error, because the answers of AWS lack it."""
+    try:
+        yield
+    except OSError as error:
+        detail = error.read().decode(errors="replace") if isinstance(error, urllib.error.HTTPError) else ""
+        raise OSError(f"cannot get {what}: {error} {detail[:300]}".rstrip()) from None
 
 
 class Metadata:
@@ -125,7 +137,7 @@ class Aws:
                 "X-Amz-Target": "secretsmanager.GetSecretValue",
             },
         )
-        with self.send(request, "secretsmanager", hashlib.sha256(body).hexdigest()) as answer:
+        with fetching(arn), self.send(request, "secretsmanager", hashlib.sha256(body).hexdigest()) as answer:
             return str(json.load(answer)["SecretString"])
 
     def autoscaling(self, action: str, fields: dict[str, str]) -> None:
@@ -142,7 +154,7 @@ class Aws:
         host = f"https://{bucket}.s3.{self.region}.amazonaws.com"
         host = f"{self.endpoint}/{bucket}" if self.endpoint else host
         sha256 = hashlib.sha256()
-        with self.send(urllib.request.Request(f"{host}/{key}"), "s3", EMPTY) as answer:
+        with fetching(url), self.send(urllib.request.Request(f"{host}/{key}"), "s3", EMPTY) as answer:
             with open(target, "wb") as file:
                 while block := answer.read(1 << 20):
                     sha256.update(block)
@@ -280,8 +292,7 @@ def main() -> None:
             prepare(host, told)
             return
         except (OSError, ValueError, KeyError) as error:
-            detail = error.read().decode(errors="replace") if hasattr(error, "read") else ""
-            log(f"not ready yet, will retry: {error} {detail[:300]}".rstrip())
+            log(f"not ready yet, will retry: {error}")
         if args.tries and tries >= args.tries:
             raise SystemExit(1)
         time.sleep(WAIT_SECONDS)

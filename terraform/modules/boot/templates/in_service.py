@@ -19,11 +19,11 @@ from boot import ANSWER_SECONDS, WAIT_SECONDS, Aws, Host, Metadata, arguments, l
 UNKNOWN_TRIES = 30
 
 
-def serves(host: Host, port: int) -> bool:
-    # The certificate has the cluster's names, but this request goes to 127.0.0.1.
+def serves(host: Host, address: str, port: int) -> bool:
+    # The certificate has the cluster's names, but this request may go to 127.0.0.1.
     context = ssl.create_default_context(cafile=host.path("/etc/tako/tls/ca.pem"))
     context.check_hostname = False
-    url = f"https://127.0.0.1:{port}/healthz"
+    url = f"https://{address}:{port}/healthz"
     with urllib.request.urlopen(url, timeout=ANSWER_SECONDS, context=context) as answer:
         return bool(answer.status == 200)
 
@@ -56,7 +56,9 @@ def main() -> None:
     while True:
         tries += 1
         try:
-            if serves(host, told["launch"]["port"]):
+            # A proxy listens at all addresses, but a joining node only at the name that it advertises.
+            address = aws.metadata.get("local-hostname").split()[0] if told.get("leave") else "127.0.0.1"
+            if serves(host, address, told["launch"]["port"]):
                 if end_hook(aws, told["launch"]):
                     return
                 unknown += 1
