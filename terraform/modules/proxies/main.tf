@@ -114,16 +114,17 @@ resource "aws_autoscaling_group" "proxy" {
     default_result       = "ABANDON"
   }
 
-  # A new release or image replaces the proxies one after the other. The next follows only when the last
-  # one serves requests. If a new proxy does not start, autoscaling returns to the old version.
+  # A new release or image replaces the proxies, a tenth at a time. An old one ends only when a new one serves
+  # requests, so a release that does not start leaves all old ones at work.
+  # There is no `auto_rollback`. AWS returns to the version that the group had when the refresh began, and the
+  # provider saves the new version before it begins the refresh.
   instance_refresh {
     strategy = "Rolling"
 
     preferences {
-      min_healthy_percentage = 90
+      min_healthy_percentage = 100
       max_healthy_percentage = 110
       instance_warmup        = 60
-      auto_rollback          = true
     }
   }
 
