@@ -52,6 +52,9 @@ locals {
     join("-", pair) => { port = var.listener_ports[pair[0]], cidr = pair[1] }
   }
   instances = [for role in keys(local.groups) : role if role != "load_balancer"]
+  services = var.service_cidrs == null ? { for role in local.instances : role => { from = role, cidr = var.vpc_cidr } } : {
+    for pair in setproduct(local.instances, distinct(var.service_cidrs)) : join("-", pair) => { from = pair[0], cidr = pair[1] }
+  }
 }
 
 resource "aws_security_group" "this" {
@@ -107,7 +110,7 @@ resource "aws_vpc_security_group_ingress_rule" "clients" {
   ip_protocol       = "tcp"
 }
 
-# Access to the object store, and to AWS's endpoints inside the VPC.
+# Access to the object store, and to the APIs of AWS.
 resource "aws_vpc_security_group_egress_rule" "s3" {
   for_each = toset(local.instances)
 
@@ -120,19 +123,19 @@ resource "aws_vpc_security_group_egress_rule" "s3" {
 }
 
 resource "aws_vpc_security_group_egress_rule" "endpoints" {
-  for_each = toset(local.instances)
+  for_each = local.services
 
-  security_group_id = aws_security_group.this[each.key].id
+  security_group_id = aws_security_group.this[each.value.from].id
   description       = "Endpoints of AWS services"
-  cidr_ipv4         = var.vpc_cidr
+  cidr_ipv4         = each.value.cidr
   from_port         = 443
   to_port           = 443
   ip_protocol       = "tcp"
 }
 
-# The endpoint to which the collector forwards telemetry.
+# The endpoint to which the collector forwards telemetry. EC2 refuses a rule that the group has already.
 resource "aws_vpc_security_group_egress_rule" "collector" {
-  for_each = toset(var.collector_egress_cidrs)
+  for_each = setsubtract(var.collector_egress_cidrs, coalesce(var.service_cidrs, []))
 
   security_group_id = aws_security_group.this["collector"].id
   description       = "Where telemetry goes"

@@ -15,6 +15,12 @@ variable "vpc_cidr" {
   type        = string
 }
 
+variable "service_cidrs" {
+  description = "Address ranges at which members reach the APIs of AWS; null: vpc_cidr."
+  type        = list(string)
+  default     = null
+}
+
 variable "s3_prefix_list_id" {
   description = "Prefix list with S3's addresses."
   type        = string

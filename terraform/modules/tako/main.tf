@@ -1,8 +1,8 @@
 # A complete Tako cluster on AWS.
 #
 # Owns: the connections between the modules. sizing and configuration describe the cluster and need no
-# provider. network, security, store, secrets and iam create its environment. coordinators, nodes,
-# node_group, proxies and collector run it.
+# provider. network or existing_network, security, store, secrets and iam create its environment.
+# coordinators, nodes, node_group, proxies and collector run it.
 
 data "aws_region" "current" {}
 
@@ -23,7 +23,10 @@ locals {
   ami       = var.ami == null ? nonsensitive(data.aws_ssm_parameter.ami[0].value) : var.ami
   ports     = { http = 5711, rpc = 4711, memcached = 11211, coordinator = 17400 }
   listeners = { http = 443, memcached = 11211 }
-  store_url = "s3://${module.store.bucket}/${var.prefix}"
+
+  network   = var.vpc == null ? module.network[0] : module.existing_network[0]
+  store     = var.create_bucket ? module.store[0] : { bucket = var.bucket, arn = "arn:aws:s3:::${var.bucket}" }
+  store_url = "s3://${local.store.bucket}/${var.prefix}"
 
   coordinator_addresses = [
     for id, coordinator in module.sizing.coordinators : "${coordinator.host}:${local.ports.coordinator}"
@@ -51,7 +54,7 @@ locals {
   # count twice.
   environment_of_asked = var.collector == null ? {} : merge(local.environment, { OTEL_METRICS_EXPORTER = "none" })
   kms_key_arn          = var.kms_key == null ? null : var.kms_key.arn
-  kms_key_arns         = [for key in [var.kms_key, var.release_kms_key] : key.arn if key != null]
+  kms_key_arns         = [for key in [var.kms_key, var.release_kms_key, var.bucket_kms_key] : key.arn if key != null]
 
   node_group = var.node_group == null ? null : {
     name = "${var.cluster}-node", max = var.node_group.max, instance_type = var.node_group.instance_type
@@ -64,10 +67,10 @@ locals {
 
   # Settings that all roles share. Each role's module declares the fields that it uses.
   member = {
-    cluster         = var.cluster                    # part of names and tags
-    subnets         = module.network.private_subnets # by zone
-    dns_zone_id     = module.network.dns_zone_id     # the private zone
-    security_groups = module.security.groups         # by role
+    cluster         = var.cluster                   # part of names and tags
+    subnets         = local.network.private_subnets # by zone
+    dns_zone_id     = local.network.dns_zone_id     # the private zone
+    security_groups = module.security.groups        # by role
 
     ami                 = local.ami
     instance_profiles   = module.iam.profiles # by role
@@ -114,6 +117,7 @@ module "configuration" {
 
 module "store" {
   source = "../store"
+  count  = var.create_bucket ? 1 : 0
 
   bucket            = var.bucket
   kms_key_arn       = local.kms_key_arn
@@ -123,6 +127,7 @@ module "store" {
 
 module "network" {
   source = "../network"
+  count  = var.vpc == null ? 1 : 0
 
   cluster = var.cluster
   region  = local.region
@@ -130,7 +135,7 @@ module "network" {
   cidr    = var.cidr
   zones   = local.zones
   bucket_arns = concat(
-    [module.store.arn],
+    [local.store.arn],
     local.release_bucket_arns,
     local.files == null ? [] : [local.files.bucket_arn],
     # Packages of Amazon Linux, for manual updates.
@@ -149,13 +154,34 @@ module "network" {
   kms_key_arn    = local.kms_key_arn
 }
 
+module "existing_network" {
+  source = "../existing_network"
+  count  = var.vpc == null ? 0 : 1
+
+  cluster = var.cluster
+  region  = local.region
+  domain  = module.sizing.domain
+  vpc     = var.vpc
+}
+
+moved {
+  from = module.store
+  to   = module.store[0]
+}
+
+moved {
+  from = module.network
+  to   = module.network[0]
+}
+
 module "security" {
   source = "../security"
 
   cluster                = var.cluster
-  vpc_id                 = module.network.vpc_id
+  vpc_id                 = local.network.vpc_id
   vpc_cidr               = var.cidr
-  s3_prefix_list_id      = module.network.s3_prefix_list_id
+  service_cidrs          = var.vpc == null ? null : var.vpc.service_cidrs
+  s3_prefix_list_id      = local.network.s3_prefix_list_id
   ports                  = local.ports
   listener_ports         = local.listeners
   memcached              = var.memcached
@@ -180,7 +206,7 @@ module "iam" {
 
   cluster    = var.cluster
   region     = local.region
-  bucket_arn = module.store.arn
+  bucket_arn = local.store.arn
   prefix     = var.prefix
   release_urls = merge(
     { tako = var.release.url },
@@ -236,7 +262,7 @@ module "proxies" {
   source = "../proxies"
 
   member                       = local.member
-  vpc_id                       = module.network.vpc_id
+  vpc_id                       = local.network.vpc_id
   coordinators                 = local.coordinator_addresses
   instance_type                = var.proxy_instance_type
   size                         = var.proxies
@@ -245,7 +271,7 @@ module "proxies" {
   memcached                    = var.memcached
   memcached_plain              = var.memcached_plain
   internal                     = var.internal
-  load_balancer_subnets        = var.internal ? module.network.private_subnets : module.network.public_subnets
+  load_balancer_subnets        = var.internal ? local.network.private_subnets : local.network.public_subnets
   load_balancer_security_group = module.security.groups["load_balancer"]
   deletion_protection          = var.deletion_protection
   host                         = "proxy.${module.sizing.domain}"

@@ -12,8 +12,25 @@ variable "release" {
 }
 
 variable "bucket" {
-  description = "Name of the new S3 bucket for the data."
+  description = "Name of the S3 bucket for the data."
   type        = string
+
+  validation {
+    condition     = can(regex("^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$", var.bucket))
+    error_message = "bucket must be the name of an S3 bucket, without s3:// or a folder. The folder is the variable prefix."
+  }
+}
+
+variable "create_bucket" {
+  description = "False if the bucket exists, in the cluster's region. The module then leaves all its settings alone."
+  type        = bool
+  default     = true
+  nullable    = false
+
+  validation {
+    condition     = var.create_bucket || var.access_log_bucket == null
+    error_message = "access_log_bucket needs create_bucket = true, because the module does not change an existing bucket."
+  }
 }
 
 variable "prefix" {
@@ -203,8 +220,43 @@ variable "detailed_monitoring" {
 
 # Network
 
+variable "vpc" {
+  description = "An existing VPC and its subnets by zone; null: the module creates one. Members reach the APIs of AWS at `service_cidrs`: the range of the VPC's interface endpoints, or 0.0.0.0/0 through its NAT."
+  type = object({
+    id              = string
+    private_subnets = map(string)
+    public_subnets  = optional(map(string), {})
+    service_cidrs   = list(string)
+  })
+  default = null
+
+  validation {
+    condition = var.vpc == null ? true : length(setsubtract(
+      concat(flatten([for bucket in var.buckets : values(bucket.nodes)[*].zone]), values(var.coordinators)[*].zone),
+      keys(var.vpc.private_subnets),
+    )) == 0
+    error_message = "vpc.private_subnets needs a subnet for the zone of each node and coordinator."
+  }
+  validation {
+    condition     = var.vpc == null ? true : var.internal || length(var.vpc.public_subnets) > 0
+    error_message = "internal = false needs vpc.public_subnets, for the load balancer."
+  }
+  validation {
+    condition     = var.vpc == null ? true : length(var.vpc.service_cidrs) > 0
+    error_message = "vpc.service_cidrs must not be empty, because members read their secrets there."
+  }
+  validation {
+    condition     = var.vpc == null || var.client_cidrs != null
+    error_message = "An existing VPC needs client_cidrs, such as its own address range."
+  }
+  validation {
+    condition     = var.vpc == null || (!var.nat && var.flow_log_days == 0)
+    error_message = "nat and flow_log_days are only for a new VPC, because the module does not change an existing one."
+  }
+}
+
 variable "cidr" {
-  description = "Address range of the VPC."
+  description = "Address range of the new VPC."
   type        = string
   default     = "10.42.0.0/16"
 }
@@ -287,6 +339,17 @@ variable "release_kms_key" {
   description = "KMS key of the release's object, if it has a key of its own."
   type        = object({ arn = string })
   default     = null
+}
+
+variable "bucket_kms_key" {
+  description = "KMS key of an existing bucket, if it has a key of its own."
+  type        = object({ arn = string })
+  default     = null
+
+  validation {
+    condition     = var.bucket_kms_key == null || !var.create_bucket
+    error_message = "bucket_kms_key needs create_bucket = false. A new bucket uses kms_key."
+  }
 }
 
 variable "files_kms_key" {
