@@ -2,24 +2,7 @@
 # reads the rendered user data and configuration from here.
 
 mock_provider "aws" {
-  mock_data "aws_availability_zones" {
-    defaults = { names = ["eu-central-1c", "eu-central-1a", "eu-central-1b"] }
-  }
-  mock_data "aws_region" {
-    defaults = { id = "eu-central-1" }
-  }
-  mock_data "aws_ssm_parameter" {
-    defaults = { value = "ami-0123456789abcdef0" }
-  }
-  mock_data "aws_caller_identity" {
-    defaults = { account_id = "111122223333" }
-  }
-  mock_resource "aws_s3_bucket" {
-    defaults = { id = "example-tako", arn = "arn:aws:s3:::example-tako" }
-  }
-  mock_resource "aws_secretsmanager_secret" {
-    defaults = { arn = "arn:aws:secretsmanager:eu-central-1:111122223333:secret:tako-AbCdEf" }
-  }
+  source = "../../tests/mocks"
 }
 
 variables {

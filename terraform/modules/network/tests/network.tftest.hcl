@@ -1,6 +1,8 @@
 # Members have no access to the internet unless it is requested.
 
-mock_provider "aws" {}
+mock_provider "aws" {
+  source = "../../tests/mocks"
+}
 
 variables {
   cluster     = "shop"

@@ -1,6 +1,8 @@
 # The node group: the time to leave, and the kinds of instances.
 
-mock_provider "aws" {}
+mock_provider "aws" {
+  source = "../../tests/mocks"
+}
 
 variables {
   member = {

@@ -1,6 +1,8 @@
 # Proxies: health checks, listeners and the rollout of a new release.
 
-mock_provider "aws" {}
+mock_provider "aws" {
+  source = "../../tests/mocks"
+}
 
 variables {
   member = {

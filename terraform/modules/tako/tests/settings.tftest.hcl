@@ -1,15 +1,7 @@
 # Settings reach the configuration, and bring the permissions and arguments that they need.
 
 mock_provider "aws" {
-  mock_data "aws_region" {
-    defaults = { id = "eu-central-1" }
-  }
-  mock_resource "aws_secretsmanager_secret" {
-    defaults = { arn = "arn:aws:secretsmanager:eu-central-1:111122223333:secret:tako-AbCdEf" }
-  }
-  mock_resource "aws_s3_bucket" {
-    defaults = { id = "example-tako", arn = "arn:aws:s3:::example-tako" }
-  }
+  source = "../../tests/mocks"
 }
 
 variables {

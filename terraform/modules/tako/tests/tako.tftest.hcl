@@ -1,9 +1,7 @@
 # The complete cluster: growing it keeps existing nodes; warnings appear.
 
 mock_provider "aws" {
-  mock_data "aws_region" {
-    defaults = { id = "eu-central-1" }
-  }
+  source = "../../tests/mocks"
 }
 
 variables {

@@ -10,6 +10,8 @@ resource "aws_route53_record" "node" {
   zone_id  = "Z1"
   name     = each.key
   type     = "A"
+  ttl      = 60
+  records  = ["10.0.0.1"]
 }
 
 resource "aws_network_interface" "coordinator" {
@@ -22,6 +24,8 @@ resource "aws_route53_record" "coordinator" {
   zone_id  = "Z1"
   name     = each.key
   type     = "A"
+  ttl      = 60
+  records  = ["10.0.0.1"]
 }
 
 output "ids" {
