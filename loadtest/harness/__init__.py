@@ -9,6 +9,7 @@
     cluster       Tako's nodes, proxies and clusters
     peers         the servers that Tako is compared with, and MinIO
     load          the load generators: `tako bench`, the example `compare`, and wrk
+    soak          the ledger, faults, samples and verdict of the measurement `soak`
     measurements  one module for each measurement
     options       a measurement's command line
     smoke         every measurement once, at a tiny size

@@ -37,6 +37,20 @@ def written_bytes(pid: int) -> int:
     return field(f"{pid}/io", "wchar")
 
 
+def descendants(pid: int) -> list[int]:
+    """The children of a process, their children, and so on."""
+    children: dict[int, list[int]] = {}
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        # Any process may end meanwhile.
+        with contextlib.suppress(OSError):
+            parent = int(stat.read_text().rpartition(")")[2].split()[1])
+            children.setdefault(parent, []).append(int(stat.parent.name))
+    found = [pid]
+    for one in found:
+        found += children.get(one, [])
+    return found[1:]
+
+
 def stolen_seconds() -> float:
     """The time in which the host of a virtual machine ran something else. Only Linux counts it."""
     stat = Path("/proc/stat")

@@ -25,6 +25,7 @@ from harness.measurements import (
     scaling,
     scenario,
     segments,
+    soak,
     sql,
     tracing,
     transactions,
@@ -36,7 +37,7 @@ from harness.measurements import (
 OF_VALUES = [compare, cluster, kumofs, listings, watchers, idle, tracing]
 OF_SIZES = [working_set, beyond_disk, growth, memory]
 OF_SQL = [sql, transactions, reports, segments, history, files]
-OF_FAULTS_AND_MOVES = [scenario, scaling, moving, zones]
+OF_FAULTS_AND_MOVES = [scenario, scaling, moving, zones, soak]
 MEASUREMENTS: dict[str, ModuleType] = {
     module.__name__.rpartition(".")[2].replace("_", "-"): module
     for module in (*OF_VALUES, *OF_SIZES, *OF_SQL, *OF_FAULTS_AND_MOVES)
