@@ -29,7 +29,9 @@ def say(text: str) -> None:
 def manual(page: str, having: str, replacements: Mapping[str, str] | None = None) -> str:
     """The one block of shell commands in a page for operators that has this text."""
     text = (ROOT / "docs/operating" / page).read_text()
-    blocks: list[str] = [it for it in re.findall(r"^```sh\n(.*?)^```", text, re.M | re.S) if having in it]
+    blocks: list[str] = [
+        it for it in re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL) if having in it
+    ]
     expect(len(blocks), 1, f"blocks with `{having}` in {page}")
     for old, new in (replacements or {}).items():
         if old not in blocks[0]:
