@@ -16,6 +16,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use rustls::pki_types::ServerName;
 use tako_types::{ErrorKind, text_of};
 
 use super::output::print;
@@ -57,7 +58,7 @@ struct CertificateArgs {
     #[arg(value_name = "DIR")]
     folder: PathBuf,
     /// Name or address by which others connect to the process; repeat it for several
-    #[arg(long, value_name = "HOST", required = true)]
+    #[arg(long, value_name = "HOST", required = true, value_parser = host)]
     host: Vec<String>,
     /// Folder with the ca.pem and ca-key.pem of an existing authority [default: DIR]
     #[arg(long, value_name = "DIR")]
@@ -68,6 +69,18 @@ struct CertificateArgs {
     /// Overwrite the existing certificate and key
     #[arg(long)]
     renew: bool,
+}
+
+/// Accepts only hosts for which clients accept a certificate.
+fn host(text: &str) -> Result<String, String> {
+    match (text.strip_prefix("*."), ServerName::try_from(text.replacen("*.", "any.", 1))) {
+        (Some(domain), Ok(_)) if !domain.contains('.') => Err(format!(
+            "clients refuse a wildcard with only one name after it; use *.tako.{domain}, or repeat --host \
+             for each machine"
+        )),
+        (domain, Ok(_)) if !domain.unwrap_or(text).contains('*') => Ok(text.to_owned()),
+        _ => Err("give one name or address, without a port; repeat --host for several".to_owned()),
+    }
 }
 
 pub(crate) fn run(args: &TlsCommandArgs) -> Result<ExitCode, Failure> {

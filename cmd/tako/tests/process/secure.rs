@@ -269,6 +269,24 @@ fn secrets_that_cannot_be_used_and_ports_without_are_refused_with_the_reason() {
 }
 
 #[test]
+fn no_certificate_is_made_for_a_host_that_no_client_would_accept() {
+    let folder = TempDir::new().expect("a folder");
+    let certs = folder.path().join("certs");
+    let create =
+        |host| tako(&["tls", "create", &certs.to_string_lossy(), "--renew", "--host", host]);
+    for host in
+        ["*.internal", "*", "n*.tako.internal", "n1:4711", "n1,n2", "https://n1", "[::1]", ""]
+    {
+        let made = create(host);
+        assert_eq!(made.status.code(), Some(2), "{host}: {made:?}");
+        assert!(!certs.exists(), "{host}");
+    }
+    for host in ["*.tako.internal", "n1.internal", "node_1", "10.0.0.1", "::1"] {
+        assert!(create(host).status.success(), "{host}");
+    }
+}
+
+#[test]
 fn a_new_issuer_signs_tokens_that_a_running_cluster_accepts() {
     let secrets = Secrets::new();
     let [tokens, issuers, key] =
