@@ -132,6 +132,9 @@ pub struct ChaosArgs {
         default_value = "kill,stop,cut,disk,store,empty,drain"
     )]
     faults: Vec<Kind>,
+    /// Also send SQL, and have Porcupine judge; `tests/porcupine/build` makes this program
+    #[arg(long, value_name = "PROGRAM")]
+    porcupine: Option<PathBuf>,
 }
 
 impl Arguments {
@@ -273,6 +276,7 @@ async fn chaos(args: &ChaosArgs, place: &Place, sandbox: &Sandbox) -> anyhow::Re
         seed: args.seed,
         load,
         faults: args.faults.clone(),
+        porcupine: args.porcupine.clone(),
         verbose: place.verbose,
     };
     println!("seed {}, {} nodes, {load:?}, {}", args.seed, place.nodes, place.tako.display());

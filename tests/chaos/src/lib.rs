@@ -20,6 +20,7 @@ pub mod lanes;
 pub mod nemesis;
 pub mod notes;
 pub mod old_disk;
+mod porcupine;
 pub mod process;
 pub mod replicas;
 pub mod run;

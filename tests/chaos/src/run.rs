@@ -15,6 +15,7 @@ use crate::{
     http::Http,
     nemesis::Nemesis,
     notes::Notes,
+    porcupine::Porcupine,
     replicas,
     sandbox::Sandbox,
     store::ObjectStore,
@@ -48,6 +49,8 @@ pub struct Order {
     pub load: Duration,
     /// Kinds of faults.
     pub faults: Vec<Kind>,
+    /// Path of `tako-porcupine`, if its clients run too.
+    pub porcupine: Option<PathBuf>,
     /// Prints events as they happen.
     pub verbose: bool,
 }
@@ -170,6 +173,8 @@ async fn go(
         w: cluster.w(),
         w_of_one: !faults.contains(&Kind::Empty),
     };
+    let start = |program| Porcupine::start(program, &order.folder, &habits.targets);
+    let mut porcupine = order.porcupine.as_deref().map(start).transpose()?;
     let until = Instant::now() + order.load;
     let mut chance = Rng::with_seed(!order.seed);
     let clients: Vec<_> = (0..CLIENTS)
@@ -182,6 +187,9 @@ async fn go(
     nemesis.run(plan(order.seed, faults, order.nodes, order.load)).await;
     for client in clients {
         client.await.context("a client")?;
+    }
+    if let Some(porcupine) = &mut porcupine {
+        porcupine.stop().await?;
     }
     cluster.say(format_args!("the load is over, and so are the faults"));
     cluster.start_all().await?;
@@ -206,5 +214,8 @@ async fn go(
     let report = check_all(&notes.history(), &dumps, Some((&rebuilt, covered_at)), &options);
     outcome.considered.extend(report.considered());
     outcome.wrong.extend(report.wrong());
+    if let Some(porcupine) = porcupine {
+        porcupine.judge(outcome).await?;
+    }
     Ok(())
 }
