@@ -166,7 +166,18 @@ impl Pool {
     pub(crate) async fn lease_to_write(&self, id: &SegmentId) -> Lease {
         let slots = &self.lanes[Lane::Short as usize];
         let slot = slots[preferred(slots, id)].clone().lock_owned().await;
-        Lease { slot, _place: None, launch: self.launch.clone(), processes: self.processes.clone() }
+        self.lease_of(slot, None)
+    }
+
+    fn lease_of(&self, mut slot: OwnedMutexGuard<Slot>, place: Option<Place>) -> Lease {
+        // The system may have killed the idle process. That must cost no script.
+        slot.0.take_if(|worker| worker.has_ended());
+        Lease {
+            slot,
+            _place: place,
+            launch: self.launch.clone(),
+            processes: self.processes.clone(),
+        }
     }
 
     /// [`Self::lease_to_write`], once it is the turn of this token.
@@ -197,12 +208,7 @@ impl Pool {
                 self.map.take(token, any).await.0
             }
         };
-        Lease {
-            slot,
-            _place: place,
-            launch: self.launch.clone(),
-            processes: self.processes.clone(),
-        }
+        self.lease_of(slot, place)
     }
 
     /// Runs a script that only reads on each of the databases ([`tako_sqlite::put_packed`]).

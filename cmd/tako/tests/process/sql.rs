@@ -340,6 +340,34 @@ fn confined_processes_sort_in_tmpdir_and_its_failure_is_no_fault_of_the_script()
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn an_idle_sql_process_that_is_killed_fails_no_script() {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let cluster = Cluster::started(1);
+    let port = cluster.nodes[0].0;
+    must_run(port, "s", "", "CREATE TABLE t (x)");
+    let node = format!("PPid:\t{}\n", cluster.pid("n1").expect("it runs").as_raw_nonzero());
+    let living = || -> Vec<Pid> {
+        let all = std::fs::read_dir("/proc").expect("listed").flatten();
+        let own = all.filter(|it| {
+            std::fs::read_to_string(it.path().join("status"))
+                .is_ok_and(|status| status.contains(&node) && !status.contains("(zombie)"))
+        });
+        own.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?)).collect()
+    };
+    for (script, answer) in
+        [("INSERT INTO t VALUES (7) RETURNING x", "7"), ("SELECT count(*) FROM t", "1")]
+    {
+        assert_ne!(living(), []);
+        living().into_iter().for_each(|pid| kill_process(pid, Signal::KILL).expect("killed"));
+        wait_for("the end of the processes", || living().is_empty().then_some(()));
+        let (status, text) = ask(port, "/sql/s?format=csv", script);
+        assert_eq!((status, text.lines().nth(1)), (200, Some(answer)), "{text}");
+    }
+}
+
+#[test]
 fn a_segment_with_a_long_name_in_any_script_is_promoted() {
     let cluster = Cluster::started(1);
     let id = "%E8%9B%B8".repeat(66);
