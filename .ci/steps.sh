@@ -214,8 +214,19 @@ step_applications() {
     tests/applications/run target/debug/tako
 }
 
-step seldom terraform 'Terraform modules, without an AWS account'
-step_terraform() { TAKO=$PWD/target/debug/tako terraform/check; }
+step seldom terraform 'Terraform modules: their tests, and applies to moto with the real AWS provider'
+# The check can outlive a SIGTERM.
+step_terraform() { TAKO=$PWD/target/debug/tako timeout --verbose --signal KILL 60m terraform/check; }
+
+step seldom front "proxies restart behind HAProxy, and OpenTelemetry's collector gets traces and metrics"
+step_front() {
+    flock target/tools/lock timeout --verbose 30m tests/front/install
+    examples/minio/get-minio.sh
+    # The step `build` makes the same, so this takes time only if the step runs alone.
+    cargo test --workspace --no-run
+    tests/front/run balancer target/debug/tako
+    tests/front/run telemetry target/debug/tako
+}
 
 step seldom load 'each measurement of loadtest/run works, at a tiny size'
 step_load() {
@@ -230,6 +241,34 @@ step_load() {
     # It also builds the examples. The step `build` makes the same.
     cargo test --workspace --no-run
     loadtest/run smoke --tako target/debug/tako --examples target/debug/examples
+}
+
+step seldom porcupine 'Porcupine judges values and SQL on real processes under faults'
+step_porcupine() {
+    local program seed
+    program=$(tests/porcupine/build)
+    (cd tests/porcupine && [[ -z $(gofmt -l . | tee /dev/stderr) ]] && go vet && go test)
+    python_tool moto moto_server 'moto[server]==5.2.5'
+    cargo test --workspace --no-run
+    for seed in 1 2 3; do
+        timeout --verbose 20m target/debug/tako-chaos --seed "$seed" --minutes 2 --porcupine "$program"
+    done
+}
+
+step seldom machines 'guests with systemd install and upgrade the package, reboot, and lose their power'
+step_machines() {
+    local old=${TAKO_RELEASE_bd672cbe:-target/tools/releases/bd672cbe}
+    [[ -x $old ]] || cmd/tako/tests/release/build.sh bd672cbe
+    tests/machines/run install --old "$old"
+    tests/machines/run control
+    tests/machines/run power --file-system ext4 --seed 1
+    tests/machines/run power --file-system xfs --seed 2
+}
+
+step seldom instances "guests boot from Terraform's user data, and serve"
+step_instances() {
+    cargo build --profile dist --package tako
+    TAKO=$PWD/target/dist/tako timeout --verbose --signal KILL 75m terraform/check guests
 }
 
 step seldom mutations 'the tests of each rule of tests/rules fail without it'
