@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::TryStreamExt as _;
 use object_store::ObjectStoreExt as _;
 use tako_snapshot::{
     Store,
@@ -11,7 +12,7 @@ use tako_types::{Clock, ClusterId};
 use tokio::time::sleep;
 
 use crate::common::{
-    Cluster,
+    Cluster, eventually,
     logged::{HOUR, INTERVAL, MINUTE, config_of_one, records},
     put, tombstone,
 };
@@ -118,6 +119,83 @@ async fn history_begins_when_it_is_turned_on_and_names_the_earliest_time_that_it
     sleep(12 * MINUTE).await;
     let kept = now(&cluster) - HOUR.as_micros() as u64;
     assert_eq!(values_at(&cluster, kept, kept).await.expect("restored"), ["after"; KEYS]);
+}
+
+/// A node with this history, and a step each minute.
+fn config_with_history(history: &str) -> String {
+    config_of_one(2, &format!("history: {history}\nchanges: 5m\n"))
+        .replace("step_interval: 10m", "step_interval: 1m")
+}
+
+/// Writes all keys anew every two minutes. Returns each round's value, with a time at which the store had it.
+async fn write_rounds(cluster: &Cluster, rounds: usize) -> Vec<(u64, String)> {
+    let mut states = Vec::new();
+    for _ in 0..rounds {
+        let value = now(cluster).to_string();
+        cluster.fill("n1", KEYS, &value).await;
+        sleep(2 * MINUTE).await;
+        states.push((now(cluster), value));
+    }
+    states
+}
+
+async fn must_restore(cluster: &Cluster, (at, value): &(u64, String)) {
+    assert_eq!(values_at(cluster, *at, *at).await.expect("restored"), [value.as_str(); KEYS]);
+}
+
+/// The number of the store's objects that have this in their path.
+async fn count(cluster: &Cluster, part: &str) -> usize {
+    let all: Vec<_> = cluster.store.object_store().list(None).try_collect().await.expect("listed");
+    all.iter().filter(|object| object.location.as_ref().contains(part)).count()
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn with_a_history_of_minutes_the_store_holds_less_than_an_hour_of_writes() {
+    let cluster = Cluster::logging(&config_with_history("5m")).await;
+    write_rounds(&cluster, 25).await;
+    for _ in 0..7 {
+        let states = write_rounds(&cluster, 5).await;
+        // An hour has 30 rounds, each with a step in both partitions.
+        for (part, most) in [("log/", 90), ("/steps/", 60)] {
+            let found = count(&cluster, part).await;
+            assert!(found <= most, "{found} objects in {part}");
+        }
+        must_restore(&cluster, &states[2]).await;
+    }
+    // Replaced tables go too. A newest state has up to 24, and a checkpoint keeps those of 40 minutes ago.
+    let tables = count(&cluster, "/compacted/").await;
+    assert!(tables <= 2 * (24 + 25), "{tables} tables");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn a_history_that_becomes_short_still_reaches_through_its_window() {
+    let mut cluster = Cluster::logging(&config_with_history("1d")).await;
+    let states = write_rounds(&cluster, 27).await;
+    cluster.crash_all().await;
+    std::fs::write(cluster.dir.path().join("config.yaml"), config_with_history("5m"))
+        .expect("written");
+    cluster.start_configured().await;
+    sleep(MINUTE).await;
+    must_restore(&cluster, &states[25]).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn a_history_that_becomes_longer_keeps_the_steps_that_follow_the_change() {
+    let cluster = Cluster::logging(&config_with_history("1h")).await;
+    write_rounds(&cluster, 2).await;
+    std::fs::write(cluster.dir.path().join("config.yaml"), config_with_history("1d"))
+        .expect("written");
+    eventually("the longer history", async || {
+        cluster.node("n1").config.current().config.cluster.history_of(None) == Some(24 * HOUR)
+    })
+    .await;
+    let states = write_rounds(&cluster, 30).await;
+    sleep(4 * HOUR).await;
+    write_rounds(&cluster, 3).await;
+    must_restore(&cluster, &states[2]).await;
 }
 
 #[tokio::test(start_paused = true)]

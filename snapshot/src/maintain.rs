@@ -35,8 +35,6 @@ use crate::{
 
 /// Pause after a failed garbage collection, unless the usual interval is shorter.
 const COLLECT_AGAIN_AFTER: Duration = Duration::from_secs(300);
-/// A new writer collects at once if a lease has been over for so long. No collection has run since then.
-const OVERDUE_AFTER: Duration = Duration::from_secs(3_600);
 /// Minimum time between two checks of the room that lost values take. Also the minimum time between two steps
 /// that garbage collection needs.
 const LOOK_EVERY: Duration = Duration::from_secs(120);
@@ -213,10 +211,12 @@ impl Maintenance {
         }
         let is_usual = self.grace.is_over(shared.wall.now_micros())
             && is_collection_due(shared, partition, db, Duration::ZERO);
-        // Writers that live only minutes would otherwise never collect.
+        // Writers that live only minutes would otherwise never collect. If a lease has been over for a whole
+        // interval, no collection has run since then.
+        let overdue_after = shared.retention.lock().every;
         let is_overdue = self.grace.has_stepped()
             && (std::mem::take(&mut self.chores.collect)
-                || (!is_usual && is_collection_due(shared, partition, db, OVERDUE_AFTER)));
+                || (!is_usual && is_collection_due(shared, partition, db, overdue_after)));
         if !is_usual && !is_overdue {
             return Ok(None);
         }
@@ -258,8 +258,12 @@ fn is_collection_due(shared: &Shared, partition: PartitionId, db: &Db, since: Du
             .any(|known| known.expire_time.is_some_and(|at| at < now))
 }
 
+fn collect_interval(shared: &Shared) -> Duration {
+    shared.options.collect_interval.min(shared.retention.lock().every)
+}
+
 fn is_interval_over(shared: &Shared, partition: PartitionId) -> bool {
-    let interval = u64::try_from(shared.options.collect_interval.as_micros()).unwrap_or(u64::MAX);
+    let interval = u64::try_from(collect_interval(shared).as_micros()).unwrap_or(u64::MAX);
     let last = shared.collected_at.lock().get(&partition).copied().unwrap_or(0);
     // The absolute difference, because the clock may have been ahead at the last collection.
     shared.wall.now_micros().abs_diff(last) >= interval
@@ -396,8 +400,7 @@ async fn run_collection(
                 Err(_) => format!("it did not end within {deadline:?}"),
             };
             warn!(%partition, "snapshot was not collected: {why}");
-            let interval = shared.options.collect_interval;
-            let spared = interval.saturating_sub(COLLECT_AGAIN_AFTER).as_micros();
+            let spared = collect_interval(shared).saturating_sub(COLLECT_AGAIN_AFTER).as_micros();
             let as_if = u64::try_from(spared).unwrap_or(u64::MAX);
             let as_if = shared.wall.now_micros().saturating_sub(as_if);
             shared.collected_at.lock().insert(partition, as_if);

@@ -23,7 +23,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
 use crate::{
-    MergeFn, PartitionReader, PartitionScan, PartitionWriter, SnapshotError, Upkeep, cache,
+    MergeFn, PartitionReader, PartitionScan, PartitionWriter, Retention, SnapshotError, Upkeep,
+    cache,
     census::Counted,
     clock::StoreClock,
     compaction_pause::Hold,
@@ -69,7 +70,7 @@ pub struct SnapshotOptions {
     /// Minimum time for which a checkpoint's files are kept. A reader has half of it to move on after a newer
     /// step. Each step's checkpoint stays in the manifest for this long.
     pub lease: Duration,
-    /// Minimum time between two garbage collections of one partition.
+    /// Minimum time between two garbage collections of one partition, unless a short history lowers it ([`Retention`]).
     pub collect_interval: Duration,
     /// Deadline of a step, and of opening a writer.
     pub step_deadline: Duration,
@@ -165,6 +166,8 @@ pub(crate) struct Shared {
     pub(crate) collecting: Semaphore,
     /// Time at which this node last garbage-collected each partition, in microseconds.
     pub(crate) collected_at: Mutex<HashMap<PartitionId, u64>>,
+    /// By the history of this node's last step.
+    pub(crate) retention: Mutex<Retention>,
     pub(crate) counted: Mutex<Counted>,
 }
 
@@ -222,6 +225,7 @@ impl Snapshots {
                 has_long_records: AtomicBool::new(false),
                 collecting: Semaphore::new(1),
                 collected_at: Mutex::default(),
+                retention: Mutex::new(Retention::HOURLY),
                 counted: Mutex::default(),
             };
             if shared.copies.are_made() {

@@ -30,9 +30,10 @@ use crate::{
     Checkpoint, Chores, Coverage, DueRow, LogMark, Meta, SnapshotError, StepChanges, changes,
     clock::{StoreClock, floor_micros, floor_millis},
     filter,
-    log::past::{PIN_EVERY, PIN_NAME, Replaced},
+    log::past::{PIN_NAME, Replaced},
     maintain::{Maintenance, Rest},
     reader::due_rows,
+    retention::Retention,
     rows::{CHANGES_KEY, DUE_VALUE, META_KEY, RECORDS, encode_stat, listing_key},
     seal::Sealable,
     settings,
@@ -124,8 +125,9 @@ pub struct PartitionWriter {
     /// See [`Self::skip_to`].
     step_min: StepNumber,
     changes: Option<changes::State>,
-    /// The time of the last checkpoint for the history, if all steps since have their entries.
-    pinned_at: Option<Instant>,
+    /// The time of the last checkpoint for the history, if all steps since have their entries; and the history for which
+    /// it was made.
+    pinned_at: Option<(Instant, Duration)>,
     failed: AtomicBool,
     caches_records: bool,
     maintenance: Maintenance,
@@ -229,6 +231,7 @@ impl PartitionWriter {
     /// [`SnapshotError::Invalid`] the outcome is unknown: drop this writer and open another.
     pub async fn step(&mut self, mut input: StepInput) -> Result<Committed, SnapshotError> {
         let changes = input.changes.take();
+        *self.shared.retention.lock() = Retention::of(input.history);
         match input.history.zip(input.log.as_ref()) {
             Some((history, mark)) => {
                 Box::pin(self.keep_history(history, mark, &input.rows)).await?
@@ -247,9 +250,14 @@ impl PartitionWriter {
         rows: &[StepRow],
     ) -> Result<(), SnapshotError> {
         let (db, mut checkpoint) = (self.db()?, None);
-        if 0 < self.meta.step.0 && self.pinned_at.is_none_or(|at| PIN_EVERY <= at.elapsed()) {
-            // The steps of the next hour need it too, and a restore takes time.
-            let (lifetime, name) = (Some(history + 2 * PIN_EVERY), Some(PIN_NAME.to_owned()));
+        let retention = Retention::of(Some(history));
+        // The checkpoint of a shorter history would expire while the next steps need it.
+        let is_enough = |(at, made_for): (Instant, Duration)| {
+            at.elapsed() < retention.every && history <= made_for
+        };
+        if 0 < self.meta.step.0 && !self.pinned_at.is_some_and(is_enough) {
+            let (lifetime, name) =
+                (Some(history + retention.checkpoint_margin()), Some(PIN_NAME.to_owned()));
             let options = CheckpointOptions { lifetime, name, ..CheckpointOptions::default() };
             let made = self
                 .read(async { Ok(db.create_checkpoint(CheckpointScope::Durable, &options).await?) })
@@ -259,7 +267,7 @@ impl PartitionWriter {
         let replaced = Replaced::new(self.meta.clone(), floor_micros(&db.manifest()), checkpoint);
         let entry = Shared::entry(self.partition, self.next_step(), &replaced, mark, rows);
         self.shared.put_entry(entry).await?;
-        self.pinned_at = checkpoint.map(|_| Instant::now()).or(self.pinned_at);
+        self.pinned_at = checkpoint.map(|_| (Instant::now(), history)).or(self.pinned_at);
         Ok(())
     }
 
@@ -302,7 +310,7 @@ impl PartitionWriter {
     /// Starts a compaction or a garbage collection if one is due.
     ///
     /// Compacts if a step left 24 tables or more, or if overwritten and deleted values take much room.
-    /// Collects garbage at most hourly. Call this after a step and its announcement, and when
+    /// Collects garbage as often as [`Retention`] says. Call this after a step and its announcement, and when
     /// [`Self::at_rest`] asks for it.
     ///
     /// Waits for at most [`SnapshotOptions::maintain_patience`](crate::SnapshotOptions::maintain_patience).

@@ -5,17 +5,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tako_snapshot::{LogMark, SnapshotError};
+use tako_snapshot::{LogMark, Retention, SnapshotError};
 use tako_types::{NodeId, PartitionId, config::Published};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Snapshotter;
 
-/// Shortest time between two sweeps that find nothing new.
-const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
-/// Time for which objects outlive `history`: a checkpoint is up to an hour older than the state that needs it, and a
-/// restore takes time.
-const KEPT_BESIDES: Duration = Duration::from_secs(2 * 3_600);
 /// Pause after a change of the configuration, in which a move ends. Also the first pause after a failure.
 const SOON: Duration = Duration::from_secs(60);
 /// Interval at which a node looks if it has heard the clocks of others.
@@ -34,35 +29,41 @@ impl Snapshotter {
         let mut rules = self.sweep_rules();
         let (mut next, mut retry) = (Some(Instant::now()), SOON);
         let mut written_at: Option<Instant> = None;
+        let mut history_since = Instant::now();
         loop {
+            // The shortest time between two sweeps that find nothing new.
+            let every = Retention::of(rules.1).every;
             let pause = tokio::select! {
                 biased;
                 () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
                     next = None;
-                    match self.sweep_once().await {
+                    match self.sweep_once(history_since).await {
                         Ok(until_next) => {
                             retry = SOON;
                             // The sweep may have missed an object that was on its way.
-                            let is_writing = written_at.is_some_and(|at| at.elapsed() < SWEEP_EVERY);
-                            until_next.or(is_writing.then_some(SWEEP_EVERY)).map(|it| it.max(SWEEP_EVERY))
+                            let is_writing = written_at.is_some_and(|at| at.elapsed() < every);
+                            until_next.or(is_writing.then_some(every)).map(|it| it.max(every))
                         }
                         Err(error) => {
                             tracing::warn!("old objects of the log were not deleted: {error}");
                             let pause = retry;
-                            retry = (2 * retry).min(SWEEP_EVERY);
+                            retry = (2 * retry).min(every);
                             Some(pause)
                         }
                     }
                 }
                 () = self.log.written.notified() => {
                     written_at = Some(Instant::now());
-                    next.is_none().then_some(SWEEP_EVERY)
+                    next.is_none().then_some(every)
                 }
                 changed = documents.changed() => {
                     if changed.is_err() {
                         return;
                     }
                     let before = std::mem::replace(&mut rules, self.sweep_rules());
+                    if before.1 != rules.1 {
+                        history_since = Instant::now();
+                    }
                     (before != rules).then_some(SOON)
                 }
             };
@@ -71,8 +72,8 @@ impl Snapshotter {
     }
 
     /// Sweeps the folders of this node's processes, and its share of those of nodes that are gone. Returns the time until
-    /// another object is old enough.
-    async fn sweep_once(&self) -> Result<Option<Duration>, SnapshotError> {
+    /// another object is old enough. `history` has had its length at least since `history_since`.
+    async fn sweep_once(&self, history_since: Instant) -> Result<Option<Duration>, SnapshotError> {
         let now = loop {
             match self.replica_client.passed_micros(self.engine.clock().now_micros()) {
                 0 => sleep(CLOCKS_EVERY).await,
@@ -81,7 +82,13 @@ impl Snapshotter {
         };
         let (current, me) = (self.replica_client.config.current(), self.engine.node());
         let (nodes, history) = self.sweep_rules();
-        let kept = history.unwrap_or_default() + KEPT_BESIDES;
+        let step_interval = self.replica_client.step_interval().unwrap_or_default();
+        let retention = Retention::of(history);
+        // A history that was longer until lately has states whose checkpoints are an hour older.
+        let is_settled = retention.every <= history_since.elapsed();
+        let margin =
+            if is_settled { retention } else { Retention::HOURLY }.log_margin(step_interval);
+        let kept = history.unwrap_or_default() + margin;
         let before = now.saturating_sub(u64::try_from(kept.as_micros()).unwrap_or(u64::MAX));
         let is_heir = super::rendezvous(PartitionId(0), &nodes).first().copied() == Some(me);
         let mut sweep = self.snapshots.sweep_log(now, before);
@@ -93,7 +100,9 @@ impl Snapshotter {
                 sweep.ended(&writer, self.has_view_of(&writer, &current)).await?;
             }
         }
-        let until = |micros: u64| Duration::from_micros(micros.saturating_sub(before)).min(kept);
+        let longest =
+            if is_settled || retention == Retention::HOURLY { kept } else { retention.every };
+        let until = |micros: u64| Duration::from_micros(micros.saturating_sub(before)).min(longest);
         // A second later, the object is surely old enough.
         Ok(sweep.oldest_micros().map(|micros| until(micros) + Duration::from_secs(1)))
     }

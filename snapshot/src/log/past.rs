@@ -2,14 +2,12 @@
 //!
 //! ```text
 //! newest step ─► its entry ─► the step before ─► its entry ─► …
-//! entry: the step's records · the meta row of the step before · about hourly, a checkpoint of that step
+//! entry: the step's records · the meta row of the step before · at times (`retention.rs`), a checkpoint of that step
 //! ```
 //! Invariant: an entry is written before its step, and only the committed step names it. So the chain has no gap, and no
 //! entry of a failed step.
 
 pub(crate) mod state;
-
-use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tako_types::{PartitionId, StepNumber};
@@ -17,9 +15,7 @@ use tako_types::{PartitionId, StepNumber};
 use super::Flush;
 use crate::{Checkpoint, LogMark, Meta, SnapshotError, StepRow, snapshots::Shared};
 
-/// Time after which a step keeps a checkpoint again.
-pub(crate) const PIN_EVERY: Duration = Duration::from_secs(3_600);
-/// The name of these checkpoints.
+/// The name of the checkpoints that the history keeps.
 pub(crate) const PIN_NAME: &str = "history";
 
 /// A step that a later one replaces.
