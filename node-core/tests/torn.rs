@@ -279,6 +279,21 @@ async fn a_head_waits_as_damage_while_silent_replicas_may_have_its_pages() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn steps_that_each_lack_only_the_newest_pages_are_no_damage() {
+    let mut shop = Shop::stored().await;
+    for id in ["n1", "n2"] {
+        shop.0.crash(id).await;
+    }
+    for run in 2..12 {
+        shop.head(&["n3"], &content(2, &[run, 1])).await;
+        shop.step().await;
+        sleep(MINUTE / 3).await;
+        assert_eq!(shop.0.damages(), [""; 0], "run {run}");
+        shop.pages(&["n3"], run).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_scrub_names_a_head_that_an_earlier_release_stored_without_its_pages() {
     let shop = Shop::stored().await;
     let torn = shop.record(&head_key(), 0, Some(&content(2, &[2, 1]).encode())).await;

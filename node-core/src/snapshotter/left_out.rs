@@ -1,6 +1,10 @@
 //! Follows the segments whose records steps leave out: has them mended, and reports them as damage if that lasts.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tako_flatbuf::Record;
@@ -10,10 +14,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Snapshotter, segments::LeftOut};
+use super::{
+    Snapshotter,
+    segments::{LeftOut, segment_of},
+};
 use crate::healing::Mender;
 
-/// A wait counts as damage once steps have left a segment out for so long. Shorter ones come with any restart.
+/// A wait counts as damage once steps have lacked the same part for so long. Shorter ones come with any restart, and on
+/// slow nodes each step may lack the newest part.
 const LASTING: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
@@ -27,7 +35,7 @@ pub(super) struct Waits {
 #[derive(Default)]
 struct Waiting {
     step: StepNumber,
-    /// The first of the steps in a row that left each segment out.
+    /// The first of the steps in a row that lacked each part.
     since: BTreeMap<StoredKey, Instant>,
     /// The heads that no mender has seen since that step, with the tombstones that wait for them.
     unchecked: BTreeMap<StoredKey, KeyMap<Record>>,
@@ -46,11 +54,12 @@ impl Snapshotter {
         let before = partitions.remove(&p).unwrap_or_default().since;
         let now = Instant::now();
         let since = |key: StoredKey| (key.clone(), before.get(&key).copied().unwrap_or(now));
-        let since: BTreeMap<_, _> = left_out.segments().map(since).collect();
-        let mut lasting = since.iter().filter(|(_, since)| LASTING <= now - **since);
-        let damage = lasting.next().map(|(first, _)| {
+        let since: BTreeMap<_, _> = left_out.awaited().map(since).collect();
+        let lasting = since.iter().filter(|(_, since)| LASTING <= now - **since);
+        let lasting: BTreeSet<_> = lasting.filter_map(|(part, _)| segment_of(part)).collect();
+        let damage = lasting.first().map(|first| {
             let name = String::from_utf8_lossy(first.key().bytes()).into_owned();
-            let more = match lasting.count() {
+            let more = match lasting.len() - 1 {
                 0 => String::new(),
                 count => format!(" and {count} more"),
             };

@@ -32,6 +32,8 @@ pub(super) struct LeftOut {
     pub(super) heads: BTreeMap<StoredKey, KeyMap<Record>>,
     /// Those with a part that waits.
     parts: BTreeSet<StoredKey>,
+    /// Parts that a record names, and that the step lacks or would delete.
+    missing: BTreeSet<StoredKey>,
 }
 
 /// A record that lacks a part, or names one that does.
@@ -45,6 +47,8 @@ struct Torn {
 #[derive(Default)]
 struct Followed {
     torn: Vec<Torn>,
+    /// For each torn record, the first part that it lacks.
+    missing: BTreeSet<StoredKey>,
     /// For each part among the records, those that name it.
     named_by: KeyMap<Vec<StoredKey>>,
 }
@@ -59,8 +63,10 @@ enum Journaled {
 }
 
 impl LeftOut {
-    pub(super) fn segments(&self) -> impl Iterator<Item = StoredKey> {
-        self.heads.keys().chain(&self.parts).cloned()
+    /// The parts for which the segments wait. Each segment has at least one.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = StoredKey> {
+        let waits = |head| self.heads.contains_key(&head) || self.parts.contains(&head);
+        self.missing.iter().filter(move |part| segment_of(part).is_some_and(waits)).cloned()
     }
 
     /// Takes the tombstones of parts whose head waits. The snapshot keeps an older head, which may need these parts.
@@ -89,9 +95,9 @@ impl Snapshotter {
         records: &mut KeyMap<Record>,
         flushed: &KeyMap<()>,
     ) -> Result<LeftOut, StepError> {
-        let Followed { mut torn, mut named_by } =
+        let Followed { mut torn, missing, mut named_by } =
             self.follow_names(p, gathered, records, flushed).await?;
-        let (mut left_out, mut parts) = (LeftOut::default(), Vec::new());
+        let (mut left_out, mut parts) = (LeftOut { missing, ..LeftOut::default() }, Vec::new());
         while let Some(Torn { key, is_for_good }) = torn.pop() {
             let Some(version) = records.get(&key).map(Record::version) else { continue };
             // A replica that was away lists records again whose parts are deleted by now.
@@ -140,7 +146,8 @@ impl Snapshotter {
             let stored = self.in_store(p, &key).await?;
             let newest = listed.into_iter().chain(stored).max_by_key(Record::version);
             let Some(head) = newest.as_ref().and_then(head_in) else { continue };
-            if self.deletes_pages(p, &key, &head, records).await? {
+            if let Some(id) = self.deleted_pages(p, &key, &head, records).await? {
+                left_out.missing.insert(StoredKey::of_part(key.key().bytes(), id));
                 records.remove(&key);
                 left_out.heads.entry(key).or_default();
             }
@@ -149,14 +156,14 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// True if `records` delete a run of this head, or a part of such a run.
-    async fn deletes_pages(
+    /// The first run of this head, or part of such a run, that `records` delete.
+    async fn deleted_pages(
         &self,
         p: PartitionId,
         key: &StoredKey,
         head: &SegmentHead,
         records: &KeyMap<Record>,
-    ) -> Result<bool, StepError> {
+    ) -> Result<Option<u64>, StepError> {
         let part_key = |id| StoredKey::of_part(key.key().bytes(), id);
         let is_deleted = |id| records.get(&part_key(id)).is_some_and(is_deleted_part);
         for run in &head.parts {
@@ -164,11 +171,12 @@ impl Snapshotter {
                 None if run.is_index => self.in_store(p, &part_key(run.id)).await?,
                 listed => listed.cloned(),
             };
-            if is_deleted(run.id) || index.iter().flat_map(named_in).any(|it| is_deleted(it.id)) {
-                return Ok(true);
+            let leaves = index.iter().flat_map(named_in).map(|it| it.id);
+            if let Some(id) = std::iter::once(run.id).chain(leaves).find(|id| is_deleted(*id)) {
+                return Ok(Some(id));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Finds the parts that `records` name, and adds those that only a journal has.
@@ -208,6 +216,7 @@ impl Snapshotter {
                     let Journaled::Found(record) = journaled else {
                         let is_for_good = matches!(journaled, Journaled::Gone);
                         followed.torn.push(Torn { key: key.clone(), is_for_good });
+                        followed.missing.insert(part);
                         break;
                     };
                     records.insert(part.clone(), record);
