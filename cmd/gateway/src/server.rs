@@ -107,7 +107,9 @@ pub(crate) fn serve_routes<'a>(
                     _ = connection.as_mut() => {}
                     () = shutdown.cancelled() => {
                         connection.as_mut().graceful_shutdown();
-                        let _ = tokio::time::timeout(FINISH, connection).await;
+                        if tokio::time::timeout(FINISH, connection).await.is_err() {
+                            tracing::warn!("the stop cuts off a request that is still open after {FINISH:?}");
+                        }
                         return;
                     }
                 }

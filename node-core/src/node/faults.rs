@@ -32,7 +32,9 @@ impl Node {
         let journal = self.replica.engine().journal();
         let hangs = || {
             let dir = journal.dir().display();
-            Some(format!("the disk of {dir} has not answered for {HANGS_AFTER:?}; check it"))
+            Some(format!(
+                "the disk of {dir} has not answered for {HANGS_AFTER:?}; check it, unless the whole machine was paused"
+            ))
         };
         let report = |fault| set(&self.replica.disk_fault, fault, "takes", "writes");
         let mut progress = (Lsn(0), Instant::now());

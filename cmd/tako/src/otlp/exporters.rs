@@ -49,7 +49,8 @@ pub(super) fn collector(settings: &Settings, signal: Signal) -> String {
     let named = signal.variable("ENDPOINT").map(|(_, endpoint)| endpoint);
     let endpoint = settings.endpoint.clone().or(named).unwrap_or_default();
     match reqwest::Url::parse(&endpoint) {
-        Ok(url) if url.has_host() => url.origin().ascii_serialization(),
+        Ok(url) if url.origin().is_tuple() => url.origin().ascii_serialization(),
+        Ok(url) if url.has_host() => url.host_str().unwrap_or_default().to_owned(),
         _ => endpoint.rsplit('@').next().unwrap_or_default().to_owned(),
     }
 }

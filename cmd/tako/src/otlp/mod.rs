@@ -4,8 +4,8 @@
 //! requests ─► tako_telemetry's queue ─► spans ───┐
 //! the list of GET /metrics ───────────► metrics ─┴─► a thread of its own: exporters ─► the collector
 //! ```
-//! In reading order: [`settings`] (arguments and standard variables) · [`spans`], [`metrics`] (conversion to
-//! the SDK's types) · [`exporters`], [`client`] (transport) · [`sender`] (schedule, and behaviour while the
+//! In reading order: [`settings`], [`typos`] (arguments and standard variables) · [`spans`], [`metrics`]
+//! (conversion to the SDK's types) · [`exporters`], [`client`] (transport) · [`sender`] (schedule, and behaviour while the
 //! collector is down).
 //!
 //! Invariant: no request waits for this. Spans and metrics that cannot be sent are dropped and counted.
@@ -16,6 +16,7 @@ mod metrics;
 mod sender;
 mod settings;
 mod spans;
+mod typos;
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -48,6 +49,7 @@ impl Otlp {
         if settings == settings::Settings::default() {
             return Ok(Self::default());
         }
+        typos::warn_of(&settings);
         let tracer =
             settings.sampler.map(|sampler| install(Tracer::new(sampler, now_nanos, random)));
         let signal = if tracer.is_some() { Signal::Traces } else { Signal::Metrics };
