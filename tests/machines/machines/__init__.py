@@ -6,6 +6,7 @@ guest     one machine: power, and commands in it
 cluster   MinIO and three guests, set up as the manual says
 history   clients, and Porcupine's verdict on their answers
 install   the run `install`
-power     the run `power`
+power     the runs `power` and `control`
+arm       the run `arm`
 command   the entry
 """

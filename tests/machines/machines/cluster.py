@@ -19,6 +19,8 @@ from machines.image import Image
 
 NODE_PORT, PROXY_PORT, STORE_PORT = 5711, 8443, 9000
 STORE_KEY, STORE_SECRET = "tako", "only-for-this-test"
+# An emulated node can need more than the default of 30 s to store its journal.
+DRAIN_SECONDS = 300
 STARTED = time.monotonic()
 
 
@@ -72,7 +74,8 @@ class Cluster:
         first.write("cluster.yaml", settings + (ROOT / "examples/three-nodes.yaml").read_text())
         first.run(manual("packaging.md", "--now tako-coordinator"))
         for guest in self.guests:
-            guest.run(manual("packaging.md", "--now tako-node@n1", {"n1": guest.name}))
+            own = {"n1": guest.name, "--store": f"--drain-timeout {DRAIN_SECONDS}s --store"}
+            guest.run(manual("packaging.md", "--now tako-node@n1", own))
         second.run(manual("packaging.md", "--now tako-proxy"))
         # The operator's own files must outlast a power cut too.
         on_each(self.guests, lambda guest: guest.run("sync"))
@@ -103,20 +106,27 @@ class Cluster:
 
     def install(self, guest: Guest, package: Path, file_system: str) -> None:
         guest.power_on()
+        guest.run(f"udevadm wait {DATA_DISK}; mkfs.{file_system} -q {DATA_DISK}")
+        self.install_package(guest, package)
+
+    def install_package(self, guest: Guest, package: Path) -> None:
+        """The guest runs, and its data disk has a file system."""
         guest.write("/etc/hosts", self.hosts)
         guest.run(f"""
             udevadm wait {DATA_DISK}
-            mkfs.{file_system} -q {DATA_DISK}
-            echo '{DATA_DISK} /var/lib/tako {file_system} defaults 0 0' >> /etc/fstab
+            echo '{DATA_DISK} /var/lib/tako auto defaults 0 0' >> /etc/fstab
             mkdir tls /var/lib/tako
             mount {DATA_DISK} /var/lib/tako""")
         for name in ("tls/ca.pem", "tls/cert.pem", "tls/key.pem", "tokens.yaml"):
             guest.write(name, self.folder / name)
         guest.write("/etc/ssl/store.pem", self.folder / "store-tls/ca.pem")
         guest.write(package.name, package)
+        drop_ins = "/etc/systemd/system/tako-node@.service.d"
+        guest.run(f"mkdir -p {drop_ins}")
+        guest.write(f"{drop_ins}/drain.conf", f"[Service]\nTimeoutStopSec={DRAIN_SECONDS + 30}\n")
         store = f"AWS_ENDPOINT=https://s3.internal:{STORE_PORT}\nSSL_CERT_FILE=/etc/ssl/store.pem"
         keys = {"KEY_ID=…": f"KEY_ID={STORE_KEY}", "ACCESS_KEY=…": f"ACCESS_KEY={STORE_SECRET}\n{store}"}
-        guest.run(manual("packaging.md", "dpkg -i", keys))
+        guest.run(manual("packaging.md", "dpkg -i", keys | {"amd64": guest.image.architecture.name}))
 
     def shell(self) -> str:
         """The commands that prepare an operator's shell."""
@@ -125,15 +135,17 @@ class Cluster:
 
     def ctl(self, *words: str) -> str:
         """Runs `tako ctl` on the test's machine, where it takes less time than in a guest."""
-        access = [
-            "--coordinator",
-            "c1.internal:4710",
-            "--tls",
-            self.folder / "tls",
-            "--token-file",
-            self.token_file,
-        ]
-        return output_of(self.workspace.programs.tako(), "ctl", *words, *access).stdout
+        variables = {
+            "TAKO_COORDINATOR": "c1.internal:4710",
+            "TAKO_TLS": self.folder / "tls",
+            "TAKO_TOKEN": self.token_file.read_text().strip(),
+            "AWS_ENDPOINT": f"https://s3.internal:{STORE_PORT}",
+            "AWS_ACCESS_KEY_ID": STORE_KEY,
+            "AWS_SECRET_ACCESS_KEY": STORE_SECRET,
+            "SSL_CERT_FILE": self.folder / "store-tls/ca.pem",
+        }
+        settings = [f"{name}={value}" for name, value in variables.items()]
+        return output_of("env", *settings, self.workspace.programs.tako(), "ctl", *words).stdout
 
     def wait_until_whole(self) -> None:
         def is_whole() -> bool:

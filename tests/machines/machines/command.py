@@ -13,19 +13,20 @@ from harness.errors import Failure
 from harness.programs import ROOT, Programs, output_of
 from harness.workspace import Workspace
 
-from machines import install, network, power
+from machines import arm, install, network, power
 from machines.cluster import Cluster
 from machines.history import History
-from machines.image import image
+from machines.image import ARM, image
 
 LAST_RELEASE = "bd672cbe"
 
 
 def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("tests/machines/run", description="Runs Tako on emulated machines.")
-    parser.add_argument("run", choices=["install", "power", "control"], help="README.md explains them")
+    parser.add_argument("run", choices=["install", "power", "control", "arm"], help="README.md explains them")
     parser.add_argument("--tako", type=Path, help="an optimized program; by default it is built")
     parser.add_argument("--old", type=Path, help=f"install: the program of {LAST_RELEASE}")
+    parser.add_argument("--arm", type=Path, help="arm: the program for ARM64; by default it is built")
     parser.add_argument("--file-system", choices=["ext4", "xfs"], default="ext4", help="power and control")
     parser.add_argument("--cuts", type=int, default=8, help="power: the number of power cuts; default 8")
     parser.add_argument("--seed", type=int, default=1, help="power: decides victims and requests")
@@ -58,6 +59,10 @@ def execute(given: argparse.Namespace, cluster: Cluster, porcupine: Path) -> Non
     elif given.run == "power":
         cluster.set_up(new, [given.file_system] * 3)
         power.run(cluster, History(cluster, porcupine, given.seed), given.cuts, given.seed)
+    elif given.run == "arm":
+        cluster.set_up(new, ["ext4", "xfs", "ext4"])
+        history = History(cluster, porcupine, given.seed)
+        arm.run(cluster, history, image(architecture=ARM), given.arm or arm.program())
     else:
         cluster.set_up(new, [given.file_system] * 3, "durability: os\n")
         power.control(cluster, History(cluster, porcupine, given.seed))
@@ -85,6 +90,10 @@ def main() -> None:
     own.tako()
     programs.minio()
     porcupine, disk = Path(output_of(ROOT / "tests/porcupine/build").stdout.strip()), image()
+    if given.run == "arm" and not network.is_entered():
+        image(architecture=ARM)
+        if not given.arm:
+            arm.build()
     network.enter()
     for number in (signal.SIGALRM, signal.SIGTERM):
         signal.signal(number, give_up)

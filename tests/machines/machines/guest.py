@@ -16,8 +16,6 @@ from machines.image import COMMAND_PORT, Image
 
 # Emulated machines are slow, above all if they share few cores.
 SECONDS_MAX = 900
-# The vector instructions of newer types are slow in the emulator.
-PROCESSOR = "Westmere"
 # Tako needs none of these, and together they would take much of a boot's time.
 NEEDLESS_UNITS = """
 dbus.service dbus.socket systemd-logind.service systemd-user-sessions.service systemd-update-utmp.service
@@ -41,18 +39,23 @@ class Guest:
     """
 
     def __init__(self, workspace: Workspace, image: Image, number: int, name: str) -> None:
-        self.workspace, self.image, self.number, self.name = workspace, image, number, name
+        self.workspace, self.number, self.name = workspace, number, name
         self.address, self.device = network.address(number), network.add_device(number)
         self.root, self.data = (workspace.folder / f"{name}-{disk}.qcow2" for disk in ("root", "data"))
-        output_of("qemu-img", "create", "-f", "qcow2", "-b", image.disk, "-F", "raw", self.root)
         output_of("qemu-img", "create", "-f", "qcow2", "-o", "cluster_size=4096", self.data, "4G")
         self.boots = 0
         self.qemu: Process | None = None
+        self.use(image)
+
+    def use(self, image: Image) -> None:
+        """The next boot is that of a new machine with the same address and data disk."""
+        self.image, self.is_new = image, True
+        output_of("qemu-img", "create", "-f", "qcow2", "-b", image.disk, "-F", "raw", self.root)
 
     def power_on(self) -> None:
         """Returns when the guest takes commands. Its units may still be starting."""
         self.boots += 1
-        kernel = "root=/dev/nvme0n1 rw console=ttyS0 quiet net.ifnames=0 ipv6.disable=1"
+        kernel = "net.ifnames=0 ipv6.disable=1"
         # These spare time in an emulator, and its timers may be late.
         kernel += " mitigations=off cryptomgr.notests no_timer_check norandmaps audit=0 init_on_alloc=0"
         kernel += f" systemd.hostname={self.name} systemd.machine_id={self.number:032x}"
@@ -60,17 +63,16 @@ class Guest:
         kernel += f" ip={self.address}:::24::eth0:off"
         self.qemu = self.workspace.start(
             f"{self.name}-console-{self.boots}",
-            *["qemu-system-x86_64", "-machine", "q35,accel=kvm:tcg", "-cpu", PROCESSOR, "-m", "1024"],
-            *["-nodefaults", "-display", "none", "-serial", "stdio"],
-            *["-kernel", self.image.kernel, "-append", kernel],
+            *self.image.architecture.qemu(self.image.kernel, kernel),
             *["-drive", f"file={self.root},if=none,id=root", "-device", "nvme,drive=root,serial=root"],
             *["-drive", f"file={self.data},if=none,id=data", "-device", "virtio-blk,drive=data,serial=data"],
             *["-netdev", f"tap,id=net,ifname={self.device},script=no,downscript=no"],
             *["-device", f"virtio-net,netdev=net,romfile=,mac=52:54:00:00:00:{self.number:02x}"],
         )
         self.wait_until("the guest takes commands", self.boot_id)
-        if self.boots == 1:
+        if self.is_new:
             self.run(FEWER_DEVICES)
+            self.is_new = False
 
     def cut_power(self) -> None:
         self.running().kill()

@@ -4,26 +4,19 @@ import fcntl
 import hashlib
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.errors import Missing
+from harness.errors import Failure, Missing
 from harness.programs import ROOT, output_of
 
 RELEASE = "bookworm"
-PACKAGES = "systemd systemd-sysv udev dbus kmod iproute2 linux-image-cloud-amd64 python3 curl ca-certificates xfsprogs"
+PACKAGES = "systemd systemd-sysv udev dbus kmod iproute2 ca-certificates xfsprogs"
 # The programs that this machine needs, and their packages in Debian.
-TOOLS = {
-    "debootstrap": "debootstrap",
-    "ip": "iproute2",
-    "mke2fs": "e2fsprogs",
-    "qemu-img": "qemu-utils",
-    "qemu-system-x86_64": "qemu-system-x86",
-}
+TOOLS = {"debootstrap": "debootstrap", "ip": "iproute2", "mke2fs": "e2fsprogs", "qemu-img": "qemu-utils"}
 COMMAND_PORT = 4000
 # The files that the image adds to Debian. They run the test's commands, at less cost than SSH.
 FILES = {
@@ -58,18 +51,65 @@ apt-get clean
 rm -rf /var/lib/apt/lists/* /boot/initrd* /etc/resolv.conf /etc/hostname
 : > /etc/machine-id
 """
+# This machine cannot run the programs of another architecture, so the guest installs them in its first boot.
+# Its kernel needs no initrd, and making one would take minutes.
+DONE = "the image is complete"
+SECOND_STAGE = f"""#!/bin/sh -e
+export PATH=/usr/sbin:/usr/bin:/sbin:/bin INITRD=No
+/debootstrap/debootstrap --second-stage
+{SETUP}
+rm /second-stage
+mountpoint -q /proc || mount -t proc proc /proc
+sync
+echo u > /proc/sysrq-trigger
+sleep 5
+echo {DONE}
+"""
+SECOND_STAGE_SECONDS_MAX = 3600
+
+
+@dataclass(frozen=True)
+class Architecture:
+    """`name` is Debian's."""
+
+    name: str
+    packages: str
+    emulator: str
+    emulator_package: str
+    machine: str
+    processor: str
+    console: str
+
+    def qemu(self, kernel: Path, parameters: str) -> list[object]:
+        """Starts a machine without devices, whose root will be its first NVMe disk.
+
+        It is always emulated. Some virtual hosts offer a KVM in which no guest boots.
+        """
+        return [
+            *[self.emulator, "-machine", f"{self.machine},accel=tcg", "-cpu", self.processor],
+            *["-m", "1024", "-nodefaults", "-display", "none", "-serial", "stdio", "-kernel", kernel],
+            *["-append", f"root=/dev/nvme0n1 rw rootwait console={self.console} quiet {parameters}"],
+        ]
+
+
+# The vector instructions of newer processors are slow in the emulator.
+X86 = Architecture("amd64", "python3 curl", "qemu-system-x86_64", "qemu-system-x86", "q35", "Westmere", "ttyS0")
+# The processor is that of AWS's Graviton2. deb.sh needs binutils.
+ARM = Architecture("arm64", "binutils", "qemu-system-aarch64", "qemu-system-arm", "virt", "neoverse-n1", "ttyAMA0")
 
 
 @dataclass(frozen=True)
 class Image:
     disk: Path
     kernel: Path
+    architecture: Architecture = X86
 
 
-def install_tools() -> None:
+def install_tools(tools: Mapping[str, str]) -> None:
+    """Takes programs with their packages."""
     if os.geteuid():
         raise Missing("guests need root, for debootstrap and their network")
-    lacking = [package for program, package in TOOLS.items() if not shutil.which(program)]
+    lacking = [package for program, package in tools.items() if not shutil.which(program)]
     if lacking and not shutil.which("apt-get"):
         raise Missing(f"install these packages of Debian, or their like: {' '.join(lacking)}")
     if lacking:
@@ -77,13 +117,14 @@ def install_tools() -> None:
         output_of("apt-get", "install", "--yes", "--no-install-recommends", *lacking)
 
 
-def image(more_packages: Sequence[str] = ()) -> Image:
+def image(more_packages: Sequence[str] = (), architecture: Architecture = X86) -> Image:
     """Finds or makes the image. Making it needs Debian's mirror, so call this before `network.enter`."""
-    packages = [*PACKAGES.split(), *more_packages]
+    own = [f"linux-image-cloud-{architecture.name}", *architecture.packages.split()]
+    packages = [*PACKAGES.split(), *own, *more_packages]
     name = hashlib.sha256(repr((RELEASE, packages, FILES, SETUP)).encode()).hexdigest()[:16]
     folder = (ROOT / "target/tools/guests" / name).resolve()
-    found = Image(folder / "root.img", folder / "vmlinuz")
-    install_tools()
+    found = Image(folder / "root.img", folder / "vmlinuz", architecture)
+    install_tools(TOOLS | {architecture.emulator: architecture.emulator_package})
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -93,17 +134,48 @@ def image(more_packages: Sequence[str] = ()) -> Image:
 
 
 def make(wanted: Image, packages: Sequence[str]) -> None:
-    print("making an image of Debian; this takes some minutes", file=sys.stderr)
+    name = wanted.architecture.name
+    print(f"making an image of Debian for {name}; this takes some minutes", file=sys.stderr)
+    is_foreign = name != output_of("dpkg", "--print-architecture").stdout.strip()
     with tempfile.TemporaryDirectory(dir=wanted.disk.parent) as place:
         root = Path(place, "root")
-        include = "--include=" + ",".join(packages)
+        options = ["--variant=minbase", f"--arch={name}", "--include=" + ",".join(packages)]
         # Its mounts end with the namespace, also if it fails.
-        output_of("unshare", "--mount", "debootstrap", "--variant=minbase", include, RELEASE, root)
-        for name, text in FILES.items():
-            (root / name).write_text(text.lstrip())
-        subprocess.run(["chroot", root, "sh", "-ec", SETUP], check=True, capture_output=True)
-        wanted.disk.unlink(missing_ok=True)
-        features = "lazy_itable_init=0,lazy_journal_init=0"
-        output_of("mke2fs", "-q", "-t", "ext4", "-E", features, "-d", root, wanted.disk, "4G")
+        output_of("unshare", "--mount", "debootstrap", *["--foreign"] * is_foreign, *options, RELEASE, root)
+        for path, text in FILES.items():
+            (root / path).parent.mkdir(parents=True, exist_ok=True)
+            (root / path).write_text(text.lstrip())
+        kernel = (finish_in_guest if is_foreign else finish_here)(root, wanted)
         # The kernel comes last, because it shows that the image is complete.
-        next(root.glob("boot/vmlinuz-*")).replace(wanted.kernel)
+        kernel.replace(wanted.kernel)
+
+
+def finish_here(root: Path, wanted: Image) -> Path:
+    """Makes the disk, and returns the kernel."""
+    output_of("chroot", root, "sh", "-ec", SETUP)
+    make_disk(root, wanted.disk)
+    return next(root.glob("boot/vmlinuz-*"))
+
+
+def finish_in_guest(root: Path, wanted: Image) -> Path:
+    """Makes the disk, and returns the kernel. The guest has no network."""
+    unpacked = root.parent / "kernel"
+    output_of("dpkg-deb", "-x", next(root.glob("var/cache/apt/archives/linux-image-[0-9]*.deb")), unpacked)
+    kernel = next(unpacked.glob("boot/vmlinuz-*"))
+    (root / "second-stage").write_text(SECOND_STAGE)
+    (root / "second-stage").chmod(0o755)
+    make_disk(root, wanted.disk)
+    # The kernel panics when the script ends, and that ends qemu.
+    qemu = [*wanted.architecture.qemu(kernel, "init=/second-stage panic=-1"), "-no-reboot"]
+    drive = f"file={wanted.disk},format=raw,cache=unsafe,if=none,id=root"
+    bounded = ["timeout", "--foreground", SECOND_STAGE_SECONDS_MAX]
+    said = output_of(*bounded, *qemu, "-drive", drive, "-device", "nvme,drive=root,serial=root").stdout
+    if DONE not in said:
+        raise Failure(f"the second stage of debootstrap failed:\n{said[-4000:]}")
+    return kernel
+
+
+def make_disk(root: Path, disk: Path) -> None:
+    disk.unlink(missing_ok=True)
+    features = "lazy_itable_init=0,lazy_journal_init=0"
+    output_of("mke2fs", "-q", "-t", "ext4", "-E", features, "-d", root, disk, "4G")

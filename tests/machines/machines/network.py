@@ -15,9 +15,13 @@ SWITCH = "switch"
 HOST = "10.78.0.1"
 
 
+def is_entered() -> bool:
+    return MARK in os.environ
+
+
 def enter() -> None:
     """Starts this program again in new namespaces. It returns only in there, where the switch is the network."""
-    if MARK not in os.environ:
+    if not is_entered():
         sys.stdout.flush()
         unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"]
         os.execvpe("unshare", [*unshare, sys.executable, *sys.orig_argv[1:]], os.environ | {MARK: "1"})

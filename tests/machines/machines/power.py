@@ -39,7 +39,7 @@ def control(cluster: Cluster, history: History) -> None:
     """With `durability: os`, the same cut must lose writes. Otherwise the run `power` would prove nothing."""
     history.wait_for_writes(WRITES)
     # The clients' tables must survive, so that their rows can be read.
-    cluster.ctl("backup", "create", "tables")
+    cluster.ctl("backup", "create", "tables", "--store", "s3://bucket/prefix")
     history.wait_for_writes(4 * WRITES)
     cut(cluster.guests)
     say("power cut of all guests")
