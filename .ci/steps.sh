@@ -255,7 +255,7 @@ step_porcupine() {
     done
 }
 
-step seldom machines 'guests with systemd install and upgrade the package, reboot, and lose their power'
+step seldom machines 'guests with systemd install and upgrade the package, reboot, lose their power, and move to ARM64'
 step_machines() {
     local old=${TAKO_RELEASE_bd672cbe:-target/tools/releases/bd672cbe}
     [[ -x $old ]] || cmd/tako/tests/release/build.sh bd672cbe
@@ -263,6 +263,14 @@ step_machines() {
     tests/machines/run control
     tests/machines/run power --file-system ext4 --seed 1
     tests/machines/run power --file-system xfs --seed 2
+    tests/machines/run arm
+}
+
+step seldom soak 'two hours of load and faults over MinIO: memory, descriptors, disks and the store are flat'
+step_soak() {
+    examples/minio/get-minio.sh --pinned
+    cargo build --profile dist --package tako
+    timeout --verbose --kill-after 60 150m loadtest/run soak --tako target/dist/tako --out target/ci/soak
 }
 
 step seldom instances "guests boot from Terraform's user data, and serve"

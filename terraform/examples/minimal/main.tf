@@ -35,8 +35,8 @@ module "tako" {
   coordinators = { c1 = { zone = local.a } }
   proxies      = { min = 1, max = 2 }
 
-  # Steps are the largest cost of a small cluster. One step a minute costs a sixth of the default, one
-  # every 10 s.
+  # Copies of new writes to the store are the largest cost of a small cluster. One a minute costs a sixth
+  # of the default, one every 10 s.
   snapshot_interval_seconds = 60
 
   operator_cidrs      = var.operator_cidrs

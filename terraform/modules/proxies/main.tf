@@ -37,9 +37,12 @@ module "boot" {
     ],
     var.member.secret_arns.issuers == null ? [] : ["--issuers", "/etc/tako/issuers.yaml"],
   )
-  secrets     = var.member.secret_arns
-  environment = var.environment
-  launch      = { group = local.group, hook = local.hook, port = var.ports.http }
+  secrets = var.member.secret_arns
+  # The load balancer needs two failed checks, 10 s apart, to notice a restart or a reboot. Open requests
+  # get 15 s more.
+  environment  = merge({ TAKO_STOP_DELAY = "25s" }, var.environment)
+  stop_seconds = 50
+  launch       = { group = local.group, hook = local.hook, port = var.ports.http }
 }
 
 resource "aws_launch_template" "proxy" {

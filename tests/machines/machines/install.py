@@ -39,9 +39,10 @@ def upgrade(cluster: Cluster, package: Path, history: History) -> None:
         history.wait_for_writes(WRITES)
         say(f"{guest.name} is upgraded")
     for guest in cluster.guests:
-        # A process whose file was replaced has "(deleted)" here.
-        programs = guest.run("for pid in $(pidof tako); do readlink /proc/$pid/exe || true; done | sort -u")
-        expect(programs.split(), ["/usr/bin/tako"], f"the programs that run on {guest.name}")
+        # The releases differ in length. An SQL process may end meanwhile.
+        running = "for pid in $(pidof tako); do stat -L -c %s /proc/$pid/exe 2> /dev/null || true; done | sort -u"
+        installed = guest.run("stat -c %s /usr/bin/tako")
+        expect(guest.run(running), installed, f"the lengths of the programs that run on {guest.name}")
 
 
 def check_tokens(cluster: Cluster) -> None:

@@ -22,6 +22,11 @@ run "made" {
     error_message = output.configuration
   }
   assert {
+    condition     = strcontains(output.user_data["proxy"], "TAKO_STOP_DELAY") && strcontains(output.user_data["proxy"], "TimeoutStopSec=50")
+    error_message = "A proxy that stops must serve until the load balancer has noticed."
+  }
+
+  assert {
     condition     = length(regexall("OTEL", output.user_data["n1"])) == 0
     error_message = "telemetry is on, but there is no collector"
   }
