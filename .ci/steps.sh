@@ -266,6 +266,12 @@ step_machines() {
     tests/machines/run arm
 }
 
+step seldom kubernetes "the Helm chart on Kubernetes' control plane: install, upgrade, grow, shrink and failures"
+step_kubernetes() {
+    cargo test --workspace --no-run
+    tests/kubernetes/run life --tako target/debug/tako
+}
+
 step seldom soak 'two hours of load and faults over MinIO: memory, descriptors, disks and the store are flat'
 step_soak() {
     examples/minio/get-minio.sh --pinned

@@ -28,8 +28,9 @@ use crate::{
     ConfigStore, CoordinatorError, NodeGroup, Nodes, automatic,
     backups::{self, Schedule},
     document::Document,
+    failover::watch::watch_coordinators,
     files::Files,
-    http, metrics,
+    first_file, http, metrics,
     publish::{first, parse, read_at_rest},
     publisher::Publisher,
     server,
@@ -44,6 +45,8 @@ pub struct CoordinatorOptions {
     pub version: &'static str,
     /// The configuration file.
     pub config_path: PathBuf,
+    /// A file that counts only if the store has no configuration yet; see [`Self::only_first`].
+    pub first_file: Option<PathBuf>,
     /// Its data folder. Published configurations are kept below `etc/coordinator-<id>`.
     pub var: PathBuf,
     /// Address to listen on, instead of the one in the configuration. Port 0 takes a free one.
@@ -90,6 +93,7 @@ impl CoordinatorOptions {
             id: id.into(),
             version: env!("CARGO_PKG_VERSION"),
             config_path,
+            first_file: None,
             var,
             bind: None,
             store: None,
@@ -106,6 +110,19 @@ impl CoordinatorOptions {
             guard: Arc::new(|routes| routes),
         }
     }
+
+    /// Uses the configuration file only for a cluster's first configuration, and never writes it. Later ones come
+    /// over HTTP.
+    #[must_use]
+    pub fn only_first(self) -> Self {
+        let own = self.folder().join("ordered.yaml");
+        Self { first_file: Some(self.config_path), config_path: own, ..self }
+    }
+
+    /// The folder of the published configurations.
+    pub(crate) fn folder(&self) -> PathBuf {
+        self.var.join("etc").join(format!("coordinator-{}", self.id))
+    }
 }
 
 /// A coordinator that has published its configuration and listens, but does not answer yet.
@@ -121,6 +138,7 @@ pub struct Coordinator {
     nodes: Nodes,
     /// Connections for the steps before a backup.
     backup_nodes: Nodes,
+    network: Arc<dyn Network>,
 }
 
 impl Coordinator {
@@ -134,12 +152,18 @@ impl Coordinator {
     ) -> BoxFuture<'static, Result<Self, CoordinatorError>> {
         Box::pin(async move {
             let files = Files::new(&options);
-            let text = files.config().await?;
-            let config = parse(&options.config_path, &text)?;
+            let given = options.first_file.as_ref().unwrap_or(&options.config_path);
+            let mut text = files.text(given).await?;
+            let mut config = parse(given, &text)?;
             // The port comes first, because a coordinator that cannot serve must not publish.
             let listener = bind(&options, &config).await?;
             files.make_folder().await?;
             let found = first(&options, &files).await?;
+            if options.first_file.is_some() {
+                text = first_file::own_file(&options, &files, &found, (text, &config)).await?;
+                config = parse(&options.config_path, &text)?;
+            }
+            let network = options.network.clone();
             let (text, config) =
                 read_at_rest(&options, &files, found.newest.as_ref(), text, config).await?;
             let (backups, more_routes) = (options.backups.clone(), options.more_routes.clone());
@@ -160,6 +184,7 @@ impl Coordinator {
                 node_group,
                 nodes,
                 backup_nodes,
+                network,
             })
         })
     }
@@ -205,12 +230,14 @@ impl Coordinator {
                 backups::run(self.backups.take(), self.backup_nodes, self.publisher.shared());
             let observing = automatic::tasks::watch_nodes(self.nodes, self.publisher.shared());
             let scaling = automatic::tasks::follow_load(self.node_group, self.publisher.shared());
+            let standing_by = watch_coordinators(self.network, self.publisher.shared());
             let watching = async {
                 tokio::select! {
                     () = self.publisher.watch(&self.reload) => {}
                     () = backups => {}
                     () = observing => {}
                     () = scaling => {}
+                    () = standing_by => {}
                     () = shutdown => {}
                 }
                 stop.cancel();

@@ -11,6 +11,8 @@
 //! Both may then publish at the same time. Only one succeeds, because both need the same number.
 //! For this reason, a file may not claim a number further ahead.
 //!
+//! A standby also takes over by itself (`failover`). That counts as the work of another coordinator.
+//!
 //! So the masters in two successive configurations show who published the second one
 //! (`file_authority.rs`). `migration/phases.rs` decides the later steps of a migration.
 
@@ -21,6 +23,7 @@ use tako_types::config::{Config, ConfigError, Migration, Phase, Published, check
 use crate::{
     CoordinatorError,
     automatic::rebase::rebase,
+    failover::succession,
     migration::order::{Order, leaving, order},
 };
 
@@ -93,7 +96,13 @@ pub(crate) fn decide(
     let (config, migration) = wanted(in_force, file).map_err(refused)?;
     let last = in_force.map_or(0, |document| document.epoch.number);
     let same = in_force.is_some_and(|document| {
-        document.config.sha256() == config.sha256() && document.migration == migration
+        let next = succession::of_file(document, file, (&config, migration.as_ref()));
+        let is_new_goal =
+            numbering.shared && next.ordered.is_some() && !succession::is_goal(document, file);
+        document.config.sha256() == config.sha256()
+            && document.migration == migration
+            && document.succession.stands_in_for == next.stands_in_for
+            && !is_new_goal
     });
     // A migration uses numbers that the file does not know, so the file's own may be lower.
     let moving = in_force.is_some_and(|document| document.migration.is_some());

@@ -118,6 +118,16 @@ pub enum CoordinatorError {
     /// The store does not answer.
     #[error("cannot use the store of configurations: {0}")]
     Store(#[from] StoreError),
+    /// The store holds a cluster that the file for the first configuration cannot mean.
+    #[error(
+        "the object store {store} already holds a cluster that does not fit the file: {difference}"
+    )]
+    OtherCluster {
+        /// The address of the store.
+        store: String,
+        /// The difference, with its cure.
+        difference: String,
+    },
     /// The folder and the store belong to different clusters.
     #[error(transparent)]
     Foreign(Foreign),
@@ -148,6 +158,7 @@ impl CoordinatorError {
             | Self::EpochTooFar { .. }
             | Self::NotMaster { .. }
             | Self::Foreign(_)
+            | Self::OtherCluster { .. }
             | Self::UnknownId { .. } => ErrorKind::Invalid,
             Self::EpochConflict { .. } | Self::Superseded { .. } | Self::Unsupported { .. } => {
                 ErrorKind::Conflict

@@ -43,7 +43,7 @@ impl Files {
             disk: options.disk.clone(),
             blocking: options.blocking.clone(),
             config: options.config_path.clone(),
-            folder: options.var.join("etc").join(format!("coordinator-{}", options.id)),
+            folder: options.folder(),
             cluster: Arc::default(),
         }
     }
@@ -80,13 +80,18 @@ impl Files {
 
     /// The current text of the configuration file.
     pub(crate) async fn config(&self) -> Result<String, CoordinatorError> {
+        self.text(&self.config).await
+    }
+
+    /// The text of any configuration file.
+    pub(crate) async fn text(&self, file: &Path) -> Result<String, CoordinatorError> {
         let read = |disk: &dyn Disk, path: &Path| {
             // Reads one byte more than allowed, so that a file that is too long is refused instead
             // of cut.
             let bytes = read_up_to(disk, path, CONFIGURATION_BYTES_MAX + 1)?;
             text_of(bytes)
         };
-        self.run(&self.config, read).await
+        self.run(file, read).await
     }
 
     /// Replaces the configuration file with `text`, which begins with [`MARK`], and returns the old
@@ -112,12 +117,16 @@ impl Files {
         self.run(&self.config, replace).await
     }
 
-    /// Restores the content that [`Self::replace_config`] returned.
-    pub(crate) async fn put_back_config(&self, before: Vec<u8>) -> Result<(), CoordinatorError> {
+    /// Writes the configuration file as it is given, such as the content that [`Self::replace_config`] returned.
+    pub(crate) async fn write_config(
+        &self,
+        content: impl Into<Vec<u8>>,
+    ) -> Result<(), CoordinatorError> {
+        let content = content.into();
         let replace = move |disk: &dyn Disk, path: &Path| {
             let path = &disk.behind(path);
             let (folder, name) = folder_and_name(path)?;
-            replace_file(disk, folder, name, &before)
+            replace_file(disk, folder, name, &content)
         };
         self.run(&self.config, replace).await
     }

@@ -11,6 +11,7 @@
 //!   and publishes several configurations, one for each phase.
 //! - After another coordinator has published, the file is ignored until it changes (`file_authority`).
 //! - `automatic` begins migrations by itself, when nodes fall silent, join or leave. [`Member`] is their side.
+//! - `failover` lets another coordinator take over when the master is gone.
 //! - Served configurations name their `cluster`, and reports of another one are refused.
 //! - A [`BackupStore`] makes the backups that the configuration asks for.
 //!
@@ -28,8 +29,10 @@ mod coordinator;
 mod decide;
 mod document;
 mod error;
+mod failover;
 mod file_authority;
 mod files;
+mod first_file;
 mod http;
 mod member;
 mod metrics;
@@ -52,4 +55,5 @@ pub use error::CoordinatorError;
 pub use member::{JoinError, Member, Meter, Ticket};
 pub use migration::standings::{FOREIGN, Nodes, Standings, cluster_of, is_foreign};
 pub use safe::{Verdict, listed, verdict};
+pub use server::serve as serve_routes;
 pub use store::{ConfigStore, Created, StoreError};

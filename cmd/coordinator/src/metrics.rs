@@ -18,6 +18,9 @@ pub(crate) fn families(shared: &Shared, document: &Published) -> Families {
     out.gauge("tako_migration", "1 while a migration is on.", moves);
     let help = "1 at the coordinator that gives orders.";
     out.gauge("tako_coordinator_master", help, flag(is_master));
+    let silent = shared.outlook.borrow().as_ref().map_or(0, |it| it.silent.len());
+    let help = "Other coordinators that do not answer this one; 0 without failover.";
+    out.gauge("tako_silent_coordinators", help, silent as f64);
     out.gauge(
         "tako_migration_phase_seconds",
         "Since when the phase of a migration is being carried out here; 0 without.",

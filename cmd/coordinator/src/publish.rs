@@ -8,7 +8,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use tako_types::config::{Config, Migration, Published};
+use tako_types::config::{Config, Migration, Published, Succession};
 use tokio::time::sleep;
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
     cluster,
     decide::{Decision, Numbering, decide},
     document::{Document, into_document},
+    failover::succession,
     file_authority::FileAuthority,
     files::Files,
 };
@@ -61,27 +62,31 @@ pub(crate) async fn publish(
     mut in_force: Option<Arc<Document>>,
     wanted: Wanted<'_>,
 ) -> Result<(Arc<Document>, bool), CoordinatorError> {
-    let Wanted { config, only } = wanted;
+    let Wanted { config: file, only } = wanted;
     let numbering = Numbering { id: &options.id, shared: options.store.is_some() };
     for _ in 0..PUBLISH_TRIES {
         // The defaults of some settings depend on the cluster.
         let named = in_force.as_ref().map(|document| files.named(document));
         let published = named.as_ref().map(|document| &document.published);
-        let decision = decide(published, config, &options.config_path, numbering)?;
+        let decision = decide(published, file, &options.config_path, numbering)?;
         // A file that changes nothing now counts too, because the end of a migration publishes its settings.
         if let Some(published) = published {
-            check_support(options, published, config).await?;
+            check_support(options, published, file).await?;
         }
         let (number, config, migration) = match (decision, &in_force) {
             (Decision::Publish(number, config, migration), _) => (number, *config, migration),
             (Decision::Keep, Some(document)) => return Ok((Arc::clone(document), false)),
-            (Decision::Keep, None) => (1, config.clone(), None),
+            (Decision::Keep, None) => (1, file.clone(), None),
         };
         let takes_over = published.is_some_and(|document| {
             numbering.other_master(&document.config).is_some()
                 && numbering.other_master(&config).is_none()
         });
-        let document = lay_out(options, (config, migration), number, in_force.clone()).await?;
+        let succession = published
+            .map(|before| succession::of_file(before, file, (&config, migration.as_ref())))
+            .unwrap_or_default();
+        let next = (config, migration);
+        let document = lay_out(options, next, succession, number, in_force.clone()).await?;
         if takes_over {
             // Recorded before the attempt, because its answer may be lost.
             let trying = file_authority.trying(document.published.epoch);
@@ -119,6 +124,7 @@ pub(crate) async fn publish(
 pub(crate) async fn lay_out(
     options: &CoordinatorOptions,
     (mut config, migration): (Config, Option<Migration>),
+    succession: Succession,
     number: u64,
     before: Option<Arc<Document>>,
 ) -> Result<Arc<Document>, CoordinatorError> {
@@ -128,7 +134,9 @@ pub(crate) async fn lay_out(
         let before = before.as_ref().map(|document| &document.published);
         tako_ring::publish_migration(Arc::new(config), number, migration, before)
     };
-    Ok(into_document(options.blocking.run(work).await?))
+    let mut published = options.blocking.run(work).await?;
+    published.succession = succession;
+    Ok(into_document(published))
 }
 
 /// Configurations that exist at the start.

@@ -10,9 +10,9 @@
 //!
 //! Each text is applied once. If another coordinator publishes later, this file is ignored and the
 //! configuration in force stays (`file_authority.rs`). A new master or a restart does not change
-//! that. A running migration then continues up to `write-both`. It stays in `write-both` or
-//! `read-new`, and is neither finished nor aborted. A deployment that is already being retired is
-//! dropped at the end.
+//! that. A running migration then continues to the goal that is published with it (`failover`).
+//! Without one, it stays in `write-both` or `read-new`, and is neither finished nor aborted. A
+//! deployment that is already being retired is dropped at the end.
 //!
 //! The file is ignored until its text changes, or an update comes over HTTP. This is also true of a
 //! change that was refused because another coordinator is the master. It is not applied if this
@@ -20,6 +20,7 @@
 
 mod automatic;
 mod drive;
+mod failover;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -36,11 +37,11 @@ use tokio::{
 use crate::{
     CoordinatorError, CoordinatorOptions, Created,
     activation::{check_support, is_earlier_deactivation},
-    automatic::rebase::rebase,
     cluster,
     config_update::{ConfigUpdate, MARK, Refusal, WAITING_MAX},
     decide::{Decision, Numbering, decide},
     document::{Document, into_document},
+    failover::succession,
     file_authority::FileAuthority,
     files::Files,
     migration::{idle::IdleSteps, standings::Nodes},
@@ -158,7 +159,7 @@ impl Publisher {
         };
         if refused.is_some() || file_authority.is_over() {
             // The configuration in force decides how far a migration continues.
-            file = (*document.published.config).clone();
+            file = succession::goal(&files.named(&document).published);
         }
         if !is_new {
             // The configuration may be only in the store, or only on the disk. Both must have it.
@@ -187,6 +188,8 @@ impl Publisher {
             roster: Arc::default(),
             advice: Arc::default(),
             reported_cluster: Arc::default(),
+            outlook: Arc::default(),
+            catch_up: Arc::default(),
         };
         let _is_news = shared.note(Source::File, refused);
         let nodes = Nodes::new(options.network.clone(), &options.id);
@@ -226,11 +229,13 @@ impl Publisher {
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut learning = Box::pin(cluster::learn(self.options.clone(), self.shared()));
+        let catch_up = self.shared.catch_up.clone();
         loop {
             let before = self.sender.borrow().clone();
             let (source, result) = tokio::select! {
                 _ = look.tick() => (Source::File, self.look(false).await),
                 _ = ask.tick() => (Source::Store, self.follow().await),
+                () = catch_up.notified() => (Source::Store, self.catch_up().await),
                 cluster = &mut learning, if before.published.cluster.is_none() => {
                     (Source::Store, self.belong_to(cluster).await)
                 }
@@ -402,7 +407,7 @@ impl Publisher {
         // Another coordinator published first. The refused text must not be published later, and the old
         // file keeps its state.
         if let Some(former) = former.filter(|_| error.is_refusal()) {
-            self.files.put_back_config(former).await.map_err(Refused::After)?;
+            self.files.write_config(former).await.map_err(Refused::After)?;
             self.files.keep_mandate(&file_authority).await.map_err(Refused::After)?;
             (self.file_authority, self.again) = (file_authority, again);
             return Err(before(error));
@@ -437,8 +442,10 @@ impl Publisher {
         migration: Option<Migration>,
     ) -> Result<(), CoordinatorError> {
         let number = in_force.published.epoch.number.saturating_add(1);
+        let succession = succession::carried(&in_force.published, &config, migration.as_ref());
         let document =
-            lay_out(&self.options, (config, migration), number, Some(in_force.clone())).await?;
+            lay_out(&self.options, (config, migration), succession, number, Some(in_force.clone()))
+                .await?;
         if let Some(store) = &self.options.store
             && store.create(number, document.bytes.clone()).await? == Created::Exists
         {
@@ -485,7 +492,7 @@ impl Publisher {
         self.files.keep(&document).await?;
         tracing::info!(%epoch, "configuration of another coordinator followed");
         if !is_own {
-            self.file = (*document.published.config).clone();
+            self.file = succession::goal(&self.files.named(&document).published);
             // A master must report that its file is ignored. Others report it only if they had an
             // error before.
             let is_master = self.numbering().other_master(&self.file).is_none();
@@ -554,11 +561,14 @@ fn review(
     in_force: &Document,
     file: &Config,
 ) -> Result<(), CoordinatorError> {
+    if options.first_file.is_some() {
+        // No operator keeps this file up to date.
+        return Ok(());
+    }
     let published = &in_force.published;
     let numbering = Numbering { id: &options.id, shared: options.store.is_some() };
     let is_master = numbering.other_master(&published.config).is_none();
-    let is_same =
-        rebase(published, file).is_ok_and(|file| published.config.sha256() == file.sha256());
+    let is_same = succession::is_goal(published, file);
     match decide(Some(published), file, &options.config_path, numbering)? {
         Decision::Keep if is_same || !is_master => Ok(()),
         _ => Err(CoordinatorError::Superseded { in_force: published.epoch.number }),

@@ -33,7 +33,7 @@ const CONNECTION_MAX: Duration = Duration::from_secs(60);
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// Serves until `stop` is cancelled. Then completes open requests and returns.
-pub(crate) async fn serve(listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
+pub async fn serve(listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
     // This function owns the connections. Those that are left when it ends, or is dropped, are closed.
     let mut connections = JoinSet::new();
     loop {

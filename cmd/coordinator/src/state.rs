@@ -11,7 +11,7 @@ use std::{
 use serde_json::json;
 use tako_types::{ClusterId, NodeId, config::Published};
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{Notify, mpsc, watch},
     time::Instant,
 };
 
@@ -20,6 +20,7 @@ use crate::{
     config_update::ConfigUpdate,
     decide::Numbering,
     document::{Document, hex},
+    failover::watch::Outlook,
 };
 
 /// State that requests read.
@@ -41,6 +42,10 @@ pub(crate) struct Shared {
     pub(crate) advice: Arc<watch::Sender<Option<Advice>>>,
     /// The cluster of a joined node that has its place, while this coordinator knows none.
     pub(crate) reported_cluster: Arc<watch::Sender<Option<ClusterId>>>,
+    /// The latest knowledge of the other coordinators; `None` without `failover`.
+    pub(crate) outlook: Arc<watch::Sender<Option<Outlook>>>,
+    /// Makes the publisher follow the store at once, and take over if that is due.
+    pub(crate) catch_up: Arc<Notify>,
 }
 
 /// The progress of a migration.
@@ -147,6 +152,7 @@ impl Shared {
             "epoch": { "number": epoch.number, "sha256": hex(&epoch.sha256) },
             "active_deployment": document.config.active,
             "master": document.config.master(),
+            "failover": *self.outlook.borrow(),
             "migration": migration(self, document),
             "replaced": replaced.collect::<Vec<_>>(),
             "automatic_move_blocked": self.roster().blocked,

@@ -5,5 +5,6 @@
 mod common;
 
 mod coordinator;
+mod failover;
 mod orders;
 mod several;

@@ -32,6 +32,7 @@ use crate::{
     failure::Failure,
     logs::LogArgs,
     otlp::OtlpArgs,
+    probes::ProbeArgs,
     security::TlsArgs,
     signals::Notice,
 };
@@ -130,6 +131,8 @@ pub(crate) struct ProcessArgs {
     pub(crate) insecure: bool,
     #[command(flatten)]
     pub(crate) otlp: OtlpArgs,
+    #[command(flatten)]
+    pub(crate) probes: ProbeArgs,
     /// Shut down in good order when standard input ends
     #[arg(long, hide = true)]
     pub(crate) stop_with_parent: bool,

@@ -28,6 +28,7 @@ mod low_priority;
 mod old_names;
 mod otlp;
 mod panics;
+mod probes;
 mod profile;
 mod security;
 mod signals;

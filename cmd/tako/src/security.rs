@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - No port is opened beyond loopback unless its protocol authenticates callers, or the operator gave
-//!   `--insecure`.
+//!   `--insecure`. The port of `probes.rs` gives no access to anything, and is the exception.
 //! - Certificates and tokens are read again when their files change. Files with errors are logged. Old
 //!   certificates then stay in force; old tokens only if they stand unchanged in the file.
 //! - Secrets come from files or the environment, never from arguments, which every user of a machine can see.

@@ -84,6 +84,7 @@ impl Replica {
             disk_fault: self.disk_fault(),
             store_fault: self.store_fault(),
             bill_cents: self.bill_cents(),
+            reaches_master: self.config.reaches_master(),
             brief: None,
             safety: Some(Box::new(self.safety(LOSSES_TOLD))),
         }

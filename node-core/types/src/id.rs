@@ -99,7 +99,7 @@ number_id! {
 /// programs cannot read. So a cluster uses them only if it was created with them, or once its operator has asked.
 ///
 /// 0: the releases 0.1.0. 1: the history of segments, the feed, the log and `history`. 2: the same data, but `history`
-/// is on by default.
+/// and `failover` are on by default.
 pub const GENERATION: u8 = 2;
 
 /// A cluster, with the clusters from which its data were restored.

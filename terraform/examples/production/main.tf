@@ -110,7 +110,9 @@ module "tako" {
   memcached           = true
   drain_seconds       = 60
   settings = {
-    backups = [{ every = "1h", keep = 24 }, { every = "1d", keep = 7 }]
+    # The default in a new cluster. One that 0.2.0 has made needs it here.
+    failover = "on"
+    backups  = [{ every = "1h", keep = 24 }, { every = "1d", keep = 7 }]
   }
 
   client_cidrs        = var.client_cidrs

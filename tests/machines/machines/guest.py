@@ -44,6 +44,8 @@ class Guest:
         self.root, self.data = (workspace.folder / f"{name}-{disk}.qcow2" for disk in ("root", "data"))
         output_of("qemu-img", "create", "-f", "qcow2", "-o", "cluster_size=4096", self.data, "4G")
         self.boots = 0
+        # Further options of qemu, such as more memory.
+        self.hardware: list[str] = []
         self.qemu: Process | None = None
         self.use(image)
 
@@ -64,6 +66,7 @@ class Guest:
         self.qemu = self.workspace.start(
             f"{self.name}-console-{self.boots}",
             *self.image.architecture.qemu(self.image.kernel, kernel),
+            *self.hardware,
             *["-drive", f"file={self.root},if=none,id=root", "-device", "nvme,drive=root,serial=root"],
             *["-drive", f"file={self.data},if=none,id=data", "-device", "virtio-blk,drive=data,serial=data"],
             *["-netdev", f"tap,id=net,ifname={self.device},script=no,downscript=no"],

@@ -29,13 +29,13 @@ class Verdict:
 
 
 class History:
-    """The clients run from the start until `judge`."""
+    """The clients run from the start until `judge`. Each waits up to `pause` before a request."""
 
-    def __init__(self, cluster: Cluster, program: Path, seed: int) -> None:
+    def __init__(self, cluster: Cluster, program: Path, seed: int, pause: str = "25ms") -> None:
         self.program, self.file = program, cluster.folder / "registers.jsonl"
         self.options = ["--urls", ",".join(cluster.urls), "--ca", cluster.authority]
         self.options += ["--token-file", cluster.token_file, "--seed", str(seed), self.file]
-        self.clients = cluster.workspace.start("clients", program, "record", *self.options)
+        self.clients = cluster.workspace.start("clients", program, "record", "--think", pause, *self.options)
 
     def wait_for_writes(self, count: int) -> None:
         """Waits until so many further writes of values are acknowledged, and a fifth as many of rows."""

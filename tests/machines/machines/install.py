@@ -14,7 +14,8 @@ WRITES = 30
 
 def run(cluster: Cluster, old_package: Path, package: Path, porcupine: Path) -> None:
     cluster.set_up(old_package, ["ext4", "xfs", "ext4"])
-    history = History(cluster, porcupine, seed=1)
+    # A full load would leave the guests little time for their upgrades and boots.
+    history = History(cluster, porcupine, seed=1, pause="3s")
     history.wait_for_writes(WRITES)
     say("the last release serves values and SQL")
     upgrade(cluster, package, history)

@@ -10,6 +10,7 @@
 //! migrations (`orders.rs`), and the observation of configurations (`seen.rs`).
 
 mod file;
+mod frozen;
 mod lent;
 mod orders;
 mod seen;
@@ -52,6 +53,8 @@ struct CoordinatorHome {
     disk: SimDisk,
     chance: Chance,
     running: Option<RunningCoordinator>,
+    /// While true, its process gets no time.
+    is_frozen: watch::Sender<bool>,
     /// Content that the file on the disk should have.
     file: Vec<u8>,
 }
@@ -132,6 +135,7 @@ impl Coordinators {
                 disk: SimDisk::new(around.counts.clone()),
                 chance: chance.part(&format!("disk of {id}")),
                 running: None,
+                is_frozen: watch::Sender::new(false),
                 file: file.clone(),
                 id,
             };
@@ -185,7 +189,8 @@ impl Coordinators {
         }
     }
 
-    fn start(&self, n: usize) {
+    /// Starts a coordinator, unless it runs.
+    pub fn start(&self, n: usize) {
         let inner = &self.0;
         let mut places = inner.places.lock();
         let place = &mut places[n];
@@ -219,6 +224,7 @@ impl Coordinators {
                 Arc::new(inner.around.network.as_host(&id, life)),
             )
         };
+        let is_frozen = place.is_frozen.subscribe();
         drop(places);
         inner.around.lines.say(|| format!("{id} starts, life {life}"));
         let all = self.clone();
@@ -236,7 +242,7 @@ impl Coordinators {
                 }
             };
             // A crash drops the whole process, with all its unfinished work.
-            dead.run_until_cancelled(living).await;
+            dead.run_until_cancelled(frozen::unless(is_frozen, living)).await;
         });
     }
 
@@ -334,6 +340,7 @@ impl Coordinators {
                 (places[n].disk.clone(), places[n].disk.is_dead())
             };
             disk.heal();
+            self.set_frozen(n, false);
             if is_dead {
                 self.crash(n, Crash::Kept);
             }

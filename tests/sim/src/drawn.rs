@@ -37,6 +37,8 @@ pub fn drawn(scenario: &Scenario, chance: &Chance) -> Scenario {
         drawn.healing = Some(healing.time(Duration::from_secs(2), Duration::from_secs(20)));
     }
     drawn.backups = chance.part("backups").yes(BACKED_UP);
+    let has_random_faults = !drawn.faults.is_empty() && drawn.name != crate::undo::NAME;
+    drawn.failover |= has_random_faults && chance.part("failover").yes(0.5);
     drawn
 }
 

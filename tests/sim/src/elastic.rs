@@ -42,7 +42,7 @@ pub fn zone(index: usize) -> &'static str {
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
     /// The faults with their seconds.
-    faults: fn() -> Vec<(u64, Fault)>,
+    pub(crate) faults: fn() -> Vec<(u64, Fault)>,
     /// Fewest and most nodes that automatic moves remove.
     pub removed: (usize, usize),
 }
@@ -67,7 +67,7 @@ impl Schedule {
     }
 }
 
-const MIXED: Scenario = Scenario {
+pub(crate) const MIXED: Scenario = Scenario {
     elastic: Some(Elastic::Mixed),
     nodes: 7,
     moves: Some(5),

@@ -60,6 +60,11 @@ impl Epochs {
         self.0.lock().orders.push((newest, stand.clone()));
     }
 
+    /// Records that the coordinators did not do their duty.
+    pub fn complain(&self, text: String) {
+        self.0.lock().wrong.insert(text);
+    }
+
     /// The newest configuration that was seen.
     #[must_use]
     pub fn newest(&self) -> Option<Arc<Published>> {
@@ -137,6 +142,9 @@ impl Epochs {
                     continue;
                 }
             };
+            if before.config.master() != after.config.master() {
+                *seen.entry("new masters").or_default() += 1;
+            }
             let (old, new) = (before.config.active_deployment(), after.config.active_deployment());
             if old.name != new.name && old.origin() == new.origin() {
                 *seen.entry("automatic moves").or_default() += 1;

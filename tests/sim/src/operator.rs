@@ -151,5 +151,8 @@ pub(crate) fn hash_by_hand(config: &Config) -> [u8; 32] {
         fleet.buckets.clear();
         fleet.automatic.joined.clear();
     }
+    if file.cluster.failover_of(None).is_some() {
+        file.master_coordinator = None;
+    }
     file.sha256()
 }

@@ -95,6 +95,10 @@ pub enum Fault {
     Demand(usize),
     /// The operator makes the second coordinator the master, while the first one runs.
     TakeOver,
+    /// The cluster moves four times, and loses its master in another phase of each move.
+    MastersInMoves(Loss),
+    /// The master and a node are killed together.
+    MasterAndNode,
     /// The cluster meets another one.
     Stranger {
         /// The way in which they meet.
@@ -191,6 +195,17 @@ pub enum Fault {
     },
     /// An operator makes a backup. This is no fault, but the attempt may be cut short.
     Backup(WantedBackup),
+}
+
+/// A way to lose the master.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// Its process ends.
+    Killed,
+    /// Its process stands still, and later goes on.
+    Frozen,
+    /// It reaches only the store, and believes that it is still the master.
+    CutOff,
 }
 
 /// A way to meet another cluster.

@@ -9,7 +9,7 @@ use crate::{
     operator::Stand,
     plan::Kind,
     settings::Settings,
-    world::rollback,
+    world::{masters, rollback},
 };
 
 /// One kind of run.
@@ -38,6 +38,8 @@ pub struct Scenario {
     pub proxies: usize,
     /// Number of coordinators. The first one is the master.
     pub coordinators: usize,
+    /// True if another coordinator takes over by itself. A run with random faults draws this.
+    pub failover: bool,
     /// Number of partitions, a power of two.
     pub partitions: u32,
     /// Time between two snapshot steps.
@@ -76,6 +78,7 @@ pub(crate) const USUAL: Scenario = Scenario {
     schedule: None,
     proxies: 1,
     coordinators: 1,
+    failover: false,
     partitions: 2,
     snapshot_interval: Duration::from_secs(2),
     tombstone_grace: Duration::from_secs(15),
@@ -254,7 +257,7 @@ pub fn named_only() -> Vec<Scenario> {
         faults: ALL,
         ..USUAL
     };
-    elastic::schedules().into_iter().chain([large]).collect()
+    elastic::schedules().into_iter().chain(masters::scenarios()).chain([large]).collect()
 }
 
 /// A scenario by its name.

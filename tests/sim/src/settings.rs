@@ -149,6 +149,7 @@ impl Settings {
             coordinators.join(", "),
             stand.active,
         );
+        text.push_str(if scenario.failover { "failover: 5s\n" } else { "failover: off\n" });
         if let Some(target) = &stand.target {
             text.push_str(&format!("target_deployment: {target}\n"));
         }

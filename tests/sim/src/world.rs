@@ -14,6 +14,7 @@ mod faults;
 mod joining;
 mod judged;
 mod lost_log;
+pub(crate) mod masters;
 mod phases;
 mod processes;
 mod restarts;

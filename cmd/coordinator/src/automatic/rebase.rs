@@ -4,13 +4,14 @@
 //! be active in its place. So the file decides about settings and manual moves, and the configuration in force
 //! about the nodes. A file from any earlier automatic state means the same.
 //!
-//! The settings that keep the past also stay as they are in force, unless the file names them.
+//! The settings that keep the past also stay as they are in force, unless the file names them. So does a master that
+//! has taken over by itself.
 
 use tako_types::config::{
     Automatic, Config, ConfigError, Deployment, Phase, Published, check_change,
 };
 
-use crate::migration::order::seen_from;
+use crate::{failover::succession::keeps_stand_in, migration::order::seen_from};
 
 /// The configuration that `file` asks for while `in_force` is published.
 ///
@@ -19,6 +20,9 @@ use crate::migration::order::seen_from;
 pub(crate) fn rebase(in_force: &Published, file: &Config) -> Result<Config, ConfigError> {
     let mut config = file.clone();
     config.cluster.keep_features_of(in_force);
+    if keeps_stand_in(in_force, file) {
+        config.master_coordinator.clone_from(&in_force.config.master_coordinator);
+    }
     let is_plain = |it: &Deployment| it.automatic == Automatic::default();
     if in_force.deployments_in_use().chain(file.deployments.values()).all(is_plain) {
         return Ok(config);

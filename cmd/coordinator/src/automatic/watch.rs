@@ -34,6 +34,7 @@ pub(crate) struct Witness {
     pub(crate) clock_micros: u64,
     /// The number of its configuration.
     pub(crate) epoch: u64,
+    pub(crate) reaches_master: Option<bool>,
 }
 
 impl Witness {
@@ -55,6 +56,7 @@ impl Witness {
             dangers: told.safety.map(|safety| dangers(&safety, document)).unwrap_or_default(),
             clock_micros: told.clock_micros,
             epoch: told.epoch.number,
+            reaches_master: told.reaches_master,
         }
     }
 

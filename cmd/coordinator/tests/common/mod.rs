@@ -21,8 +21,8 @@ use tako_coordinator::{
     ConfigStore, Coordinator, CoordinatorError, CoordinatorOptions, Created, InForce, StoreError,
 };
 use tako_flatbuf::{
-    CallHead, Caller, MemoryNetwork, Network, NodeState, PartitionStanding, Request, Response,
-    RpcError, ServeOptions, Service, Standing, serve,
+    CallHead, Caller, GossipState, MemoryNetwork, Network, NodeState, PartitionStanding, Request,
+    Response, RpcError, ServeOptions, Service, Standing, serve,
 };
 use tako_journal::{Blocking, fault::MemDisk, read_all, replace_file};
 use tako_snapshot::Store;
@@ -215,7 +215,14 @@ impl Machine {
     }
 
     pub async fn try_start(&self) -> Result<Running, CoordinatorError> {
-        let coordinator = Coordinator::start(self.options()).await?;
+        self.try_start_with(self.options()).await
+    }
+
+    pub async fn try_start_with(
+        &self,
+        options: CoordinatorOptions,
+    ) -> Result<Running, CoordinatorError> {
+        let coordinator = Coordinator::start(options).await?;
         let in_force = coordinator.in_force();
         let task = tokio::spawn(coordinator.serve(std::future::pending()));
         let (id, network) = (self.id.clone(), self.network.clone());
@@ -429,6 +436,13 @@ impl Service for Node {
                     store_fault: None,
                     generation: self.are_upgraded.load(Ordering::SeqCst).into(),
                     ahead_micros: 0,
+                })),
+                // Like a node of an earlier release, it does not tell if it reaches the master.
+                Request::Gossip(_) => Ok(Response::Gossip(GossipState {
+                    node: self.id.clone(),
+                    state: NodeState::Serving,
+                    epoch: document.epoch,
+                    ..GossipState::of_observer()
                 })),
                 Request::ForceStep { .. } if hangs => std::future::pending().await,
                 _ => Err(RpcError::unavailable("it does nothing else")),

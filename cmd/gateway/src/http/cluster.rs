@@ -64,6 +64,8 @@ pub(super) async fn on_cluster(State(gateway): State<Arc<Gateway>>) -> Json<Valu
             status["store_fault"] = gateway.serving.store_fault(&node.id).into();
             status["stranger"] = replica_client.stranger_at(&node.id).into();
             status["behind_partitions"] = lag.map(|lag| lag.partitions).into();
+            let lacks_for = replica_client.membership.lag(&node.id);
+            status["lag_seconds"] = lacks_for.map(|time| time.as_secs()).into();
             status
         })
         .collect();

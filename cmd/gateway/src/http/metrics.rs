@@ -238,6 +238,13 @@ fn peers(membership: &Membership, nodes: &[(&NodeConfig, Option<Lag>)], out: &mu
             histogram(family, label("node", &node.id), &peer.calls);
         }
     }
+    let help = "Time for which a node has lacked a write that another replica has.";
+    let family = out.family("tako_peer_lag_seconds", MetricKind::Gauge, help);
+    for (node, _) in nodes {
+        if let Some(lag) = membership.lag(&node.id) {
+            family.add(label("node", &node.id), lag.as_secs_f64());
+        }
+    }
     let help = "Most steps that a node's view of a partition is behind the newest.";
     let family = out.family("tako_peer_steps_behind", MetricKind::Gauge, help);
     for (node, lag) in nodes {

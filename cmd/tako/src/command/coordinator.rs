@@ -10,10 +10,11 @@ use tako_types::{SystemClock, config::Address};
 
 use super::{autoscale::ScaleCommand, check};
 use crate::{
-    arguments::ProcessArgs,
+    arguments::{ProcessArgs, host},
     failure::Failure,
     listen::ListenOverride,
     otlp::Otlp,
+    probes::Probes,
     security::{AccessArgs, HostArgs, Security},
     signals,
 };
@@ -47,6 +48,9 @@ pub(crate) struct CoordinatorArgs {
     /// The configuration file to publish
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
+    /// Use the file only for a new cluster, and never write it; `tako ctl apply` makes later changes
+    #[arg(long)]
+    only_first: bool,
     #[command(flatten)]
     process: ProcessArgs,
     #[command(flatten)]
@@ -57,6 +61,9 @@ pub(crate) struct CoordinatorArgs {
     /// HTTP port, instead of the configured one
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
+    /// Listen at this address; other processes still connect to the configured one
+    #[arg(long, value_name = "HOST", value_parser = host)]
+    listen: Option<String>,
     /// With `autoscale`: run this program with the wanted number of joining nodes, whenever it changes
     #[arg(long, value_name = "PROGRAM")]
     scale_command: Option<PathBuf>,
@@ -69,12 +76,13 @@ pub(crate) async fn run(args: CoordinatorArgs, events: Arc<EventLog>) -> Result<
     let shutdown = signals::shutdown(args.process.stop_with_parent, signals::Notice::default())?;
     // Installed now, because a SIGHUP or SIGUSR1 during the start would otherwise end the process.
     let looks = signals::Looks::new()?;
+    let probes = Probes::open(&args.process.probes, &shutdown).await?;
     let config = check::load(&args.config)?;
     let otlp = Otlp::start(&args.process.otlp, "coordinator", &args.id)?;
     let access = AccessArgs { hosts: args.hosts, ..AccessArgs::default() };
     let security = Security::open(args.process.insecure, &args.process.tls, &access)?;
     security.watch(shutdown.clone());
-    let network = security.network(ListenOverride::default());
+    let network = security.network(ListenOverride { host: args.listen, rpc: None });
     let var = args.process.folder()?;
     let mut options = CoordinatorOptions::new(args.id.as_str(), args.config.clone(), var, network);
     options.accept_loss = args.accept_loss;
@@ -104,10 +112,19 @@ pub(crate) async fn run(args: CoordinatorArgs, events: Arc<EventLog>) -> Result<
         });
         options.store = Some(Arc::new(store));
     }
+    if args.only_first {
+        if options.store.is_none() {
+            return Err(Failure::invalid(
+                "--only-first keeps the configuration in the object store; give --store, or `store` in the file",
+            ));
+        }
+        options = options.only_first();
+    }
     let coordinator = tokio::select! {
         started = Coordinator::start(options) => started?,
         () = shutdown.cancelled() => return Ok(ExitCode::SUCCESS),
     };
+    probes.set(Ok(()));
     looks.pass_to(coordinator.reload_handle());
     otlp.metrics_of(coordinator.metrics());
     let end = async {

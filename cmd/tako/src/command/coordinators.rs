@@ -180,6 +180,10 @@ impl Coordinators {
         let status = master.as_ref().map_or(&newest.status, |master| &master.status).clone();
         let master = match master {
             Ok(answer) => Ok(answer.address.clone()),
+            Err(id) if newest.status["failover"].is_object() => Err(format!(
+                "the master coordinator {id} does not answer; try again when another one has taken \
+                 over (tako ctl status), or give --take-over"
+            )),
             Err(id) => Err(format!(
                 "the master coordinator {id} does not answer; start it again, or, if it is gone for \
                  good, give --take-over to make another one master"

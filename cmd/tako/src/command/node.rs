@@ -15,7 +15,7 @@ use tako_coordinator::Member;
 use tako_gateway::EventLog;
 use tako_journal::{Blocking, FsDisk};
 use tako_node_core::{
-    configuration::ConfigSource,
+    configuration::{ConfigSource, ConfigWatcher},
     machine::default_memory_bytes,
     node::{JOURNAL_FILE_BYTES, Node, NodeError, NodeOptions},
 };
@@ -39,6 +39,7 @@ use crate::{
     listen::ListenOverride,
     low_priority::LowPriority,
     otlp::Otlp,
+    probes::{self, Probes},
     security::{AccessArgs, Security},
     signals, sql_worker,
 };
@@ -126,6 +127,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     let notice = args.stop.notice();
     let shutdown = signals::shutdown(args.process.stop_with_parent, notice.clone())?;
     let looks = signals::Looks::new()?;
+    let probes = Probes::open(&args.process.probes, &shutdown).await?;
     let failed_writes = kept_in(args.failed_writes.as_deref())?;
     let security = Security::open(args.process.insecure, &args.process.tls, &args.access)?;
     security.watch(shutdown.clone());
@@ -158,6 +160,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     };
     let source = if joins { ConfigSource::Coordinators(member.coordinators()) } else { source };
     let otlp = Otlp::start(&args.process.otlp, "node", id.as_str())?;
+    let watcher = ConfigWatcher::new(source.clone(), network.clone());
     let options = NodeOptions {
         id: id.clone(),
         claim: None,
@@ -176,7 +179,8 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
         healing_interval_min: HEALING_INTERVAL_MIN,
         segments: Some(segments.service()),
     };
-    let node = match member.start(options, shutdown.clone()).await {
+    let starting = member.start(options, shutdown.clone());
+    let node = match probes.while_node_starts((&id, watcher), starting).await {
         Ok(node) => node,
         Err(NodeError::Stopped) => return Ok(ExitCode::SUCCESS),
         Err(error) => return Err(error.into()),
@@ -208,6 +212,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     let (serving, certificates) = (node.serving.clone(), security.certificates.clone());
     let sql = segments.clone();
     otlp.metrics_of(move || tako_gateway::metrics(&serving, &sql, certificates.as_deref()));
+    probes.follow(probes::of_node(node.serving.clone()));
     let closing = CancellationToken::new();
     let serving = client_listeners.serve(&node.serving, events, &security, &closing);
     let ((), left) = tokio::join!(serving, async {

@@ -21,6 +21,7 @@ use crate::{
     failure::Failure,
     listen::ListenOverride,
     otlp::Otlp,
+    probes::{self, Probes},
     security::{AccessArgs, Security},
     signals,
 };
@@ -86,6 +87,7 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     let notice = args.stop.notice();
     let shutdown = signals::shutdown(args.process.stop_with_parent, notice.clone())?;
     let looks = signals::Looks::new()?;
+    let probes = Probes::open(&args.process.probes, &shutdown).await?;
     // Ports are opened first, because a port in use can then be reported without any configuration.
     let ports = (Some(args.port), args.memcached_port);
     let otlp = Otlp::start(&args.process.otlp, "proxy", &args.id)?;
@@ -132,6 +134,7 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     tracing::info!(proxy = args.id, %client_listeners, "proxy listens");
     let (serving, certificates) = (proxy.serving.clone(), security.certificates.clone());
     otlp.metrics_of(move || tako_gateway::metrics(&serving, &segments, certificates.as_deref()));
+    probes.follow(probes::of_proxy(proxy.serving.clone()));
     let reporting = shutdown.run_until_cancelled(member.report(&proxy.serving, None));
     tokio::join!(client_listeners.serve(&proxy.serving, events, &security, &shutdown), reporting);
     proxy.stop().await;

@@ -6,7 +6,8 @@ use super::{Given, URL, Variables};
 use crate::command::coordinators::COORDINATOR;
 
 /// Commands that send orders to the master coordinator.
-const ORDERS: [&str; 9] = [
+const ORDERS: [&str; 10] = [
+    "ctl apply",
     "ctl attach",
     "ctl detach",
     "ctl replace",

@@ -65,6 +65,8 @@ pub(super) struct CollectorClient {
 pub(super) fn deadline_of(signal: Signal) -> Duration {
     let Some((name, value)) = signal.variable("TIMEOUT") else { return SEND_DEADLINE };
     match value.parse() {
+        // In OpenTelemetry this means no limit, but a collector that hangs must not stop the sending.
+        Ok(0) => SEND_DEADLINE,
         Ok(millis) => Duration::from_millis(millis),
         Err(_) => {
             tracing::warn!(

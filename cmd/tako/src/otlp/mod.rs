@@ -5,8 +5,8 @@
 //! the list of GET /metrics ───────────► metrics ─┴─► a thread of its own: exporters ─► the collector
 //! ```
 //! In reading order: [`settings`], [`typos`] (arguments and standard variables) · [`spans`], [`metrics`]
-//! (conversion to the SDK's types) · [`exporters`], [`client`] (transport) · [`sender`] (schedule, and behaviour while the
-//! collector is down).
+//! (conversion to the SDK's types) · [`exporters`], [`client`] (transport) · [`sender`] (schedule, and
+//! behaviour while the collector is down).
 //!
 //! Invariant: no request waits for this. Spans and metrics that cannot be sent are dropped and counted.
 

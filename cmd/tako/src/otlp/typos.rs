@@ -34,7 +34,7 @@ fn mistake(name: &str, value: &str) -> Option<&'static str> {
             "a part is not of the form NAME=VALUE and is ignored",
         ),
         "COMPRESSION" => (is("gzip") || is("none"), "only gzip and none are supported"),
-        "TIMEOUT" => (value != "0", "with 0 ms every message fails; leave it out for 10 s"),
+        "TIMEOUT" => (value != "0", "each message needs a limit, so 10 s are used"),
         "DISABLED" => (value.is_empty() || is("false"), "only `true` turns the sending off"),
         _ => return None,
     };

@@ -4,6 +4,7 @@
 //! and ends with the awaited event. A failed test prints the logs.
 
 mod applications;
+mod apply;
 mod arguments;
 mod automatic;
 mod backup;

@@ -358,9 +358,14 @@ impl Cluster {
 
     /// Starts a process as a person would. It ends with the test.
     pub(crate) fn start_by_hand(&mut self, role: &str, id: &str) {
+        self.start_by_hand_with(role, id, &[]);
+    }
+
+    /// The same, with more arguments.
+    pub(crate) fn start_by_hand_with(&mut self, role: &str, id: &str, more: &[&str]) {
         let log = File::create(self.var().join(format!("log/{id}.log"))).expect("a log");
         let mut command = Command::new(&self.program);
-        command.args([role, "--id", id, "--stop-with-parent"]);
+        command.args([role, "--id", id, "--stop-with-parent"]).args(more);
         command.arg("--var").arg(self.var()).envs(self.environment.iter().cloned());
         if role == "coordinator" {
             command.arg("--config").arg(self.config());

@@ -2858,6 +2858,7 @@ impl<'a> GossipMessage<'a> {
   pub const VT_KNOWN_DIGEST: ::flatbuffers::VOffsetT = 44;
   pub const VT_BILL_CENTS: ::flatbuffers::VOffsetT = 46;
   pub const VT_SAFETY: ::flatbuffers::VOffsetT = 48;
+  pub const VT_MASTER: ::flatbuffers::VOffsetT = 50;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2891,6 +2892,7 @@ impl<'a> GossipMessage<'a> {
     if let Some(x) = args.epoch_sha256 { builder.add_epoch_sha256(x); }
     if let Some(x) = args.node { builder.add_node(x); }
     builder.add_http_port(args.http_port);
+    builder.add_master(args.master);
     builder.add_state(args.state);
     builder.finish()
   }
@@ -3057,6 +3059,13 @@ impl<'a> GossipMessage<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<SafetyReport>>(GossipMessage::VT_SAFETY, None)}
   }
+  #[inline]
+  pub fn master(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(GossipMessage::VT_MASTER, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for GossipMessage<'_> {
@@ -3088,6 +3097,7 @@ impl ::flatbuffers::Verifiable for GossipMessage<'_> {
      .visit_field::<u64>("known_digest", Self::VT_KNOWN_DIGEST, false)?
      .visit_field::<u32>("bill_cents", Self::VT_BILL_CENTS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<SafetyReport>>("safety", Self::VT_SAFETY, false)?
+     .visit_field::<u8>("master", Self::VT_MASTER, false)?
      .finish();
     Ok(())
   }
@@ -3116,6 +3126,7 @@ pub struct GossipMessageArgs<'a> {
     pub known_digest: u64,
     pub bill_cents: u32,
     pub safety: Option<::flatbuffers::WIPOffset<SafetyReport<'a>>>,
+    pub master: u8,
 }
 impl<'a> Default for GossipMessageArgs<'a> {
   #[inline]
@@ -3144,6 +3155,7 @@ impl<'a> Default for GossipMessageArgs<'a> {
       known_digest: 0,
       bill_cents: 0,
       safety: None,
+      master: 0,
     }
   }
 }
@@ -3246,6 +3258,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> GossipMessageBuilder<'a, 'b, 
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<SafetyReport>>(GossipMessage::VT_SAFETY, safety);
   }
   #[inline]
+  pub fn add_master(&mut self, master: u8) {
+    self.fbb_.push_slot::<u8>(GossipMessage::VT_MASTER, master, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> GossipMessageBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     GossipMessageBuilder {
@@ -3295,6 +3311,7 @@ impl ::core::fmt::Debug for GossipMessage<'_> {
       ds.field("known_digest", &self.known_digest());
       ds.field("bill_cents", &self.bill_cents());
       ds.field("safety", &self.safety());
+      ds.field("master", &self.master());
       ds.finish()
   }
 }

@@ -69,6 +69,7 @@ pub(super) fn write(builder: &mut Builder<'_>, state: &GossipState) -> WIPOffset
         store_fault: write_fault(builder, state.store_fault.as_deref()),
         bill_cents: state.bill_cents.map_or(0, |cents| cents.saturating_add(1)),
         safety: state.safety.as_ref().map(|report| safety::write(builder, report)),
+        master: state.reaches_master.map_or(0, |reaches| if reaches { 1 } else { 2 }),
         unreached,
         known_digest: state.brief.as_ref().map_or(0, |brief| brief.known_digest),
     };
@@ -93,6 +94,11 @@ pub(super) fn read(table: GossipMessage<'_>) -> Result<GossipState, WireError> {
         store_fault: read_fault(table.store_fault()),
         bill_cents: table.bill_cents().checked_sub(1),
         brief: read_brief(table)?,
+        reaches_master: match table.master() {
+            1 => Some(true),
+            2 => Some(false),
+            _ => None,
+        },
         safety: table.safety().map(safety::read).transpose()?.map(Box::new),
     })
 }
@@ -161,6 +167,7 @@ impl GossipState {
             store_fault: None,
             brief: Some(Brief::default()),
             bill_cents: None,
+            reaches_master: None,
             safety: None,
         }
     }

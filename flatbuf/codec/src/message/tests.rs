@@ -50,6 +50,7 @@ fn gossip() -> GossipState {
         store_fault: None,
         brief: None,
         bill_cents: None,
+        reaches_master: None,
         safety: None,
     }
 }

@@ -76,6 +76,8 @@ pub struct ConfigCell {
     refused: Mutex<Option<String>>,
     /// Set while a coordinator of another cluster answers in place of this cluster's.
     stranger: Mutex<Option<String>>,
+    /// The id of the master that was asked last, and if it answered.
+    master_contact: Mutex<Option<(String, bool)>>,
     /// The coordinators that this process was given.
     given: OnceLock<Vec<String>>,
     /// True until a source confirms that the first configuration is still one of those in force.
@@ -108,6 +110,7 @@ impl ConfigCell {
             folder,
             refused: Mutex::new(None),
             stranger: Mutex::new(None),
+            master_contact: Mutex::new(None),
             given: OnceLock::new(),
             provisional: AtomicBool::new(false),
             observer: OnceLock::new(),
@@ -181,6 +184,13 @@ impl ConfigCell {
     #[must_use]
     pub fn refused(&self) -> Option<String> {
         self.stranger.lock().clone().or_else(|| self.refused.lock().clone())
+    }
+
+    /// True if the master in force answered the last call; `None` if it was not asked yet.
+    #[must_use]
+    pub fn reaches_master(&self) -> Option<bool> {
+        let (asked, answered) = self.master_contact.lock().clone()?;
+        (self.current().config.master() == Some(&asked)).then_some(answered)
     }
 
     /// The addresses of the coordinators that this process asks; none if it reads a file.

@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tako_flatbuf::Network;
 use tako_types::config::{Published, check_change};
 use tokio::{
@@ -42,13 +43,24 @@ pub struct ConfigWatcher {
     said: Option<String>,
     /// True once a coordinator has sent a configuration that this process may use.
     is_confirmed: AtomicBool,
+    /// Addresses that did not answer their last call.
+    silent: Mutex<BTreeSet<String>>,
+    /// The id of the master that was asked last, and if it answered.
+    master_contact: Mutex<Option<(String, bool)>>,
 }
 
 impl ConfigWatcher {
     /// Watches `source`; coordinators are reached over `network`.
     #[must_use]
     pub fn new(source: ConfigSource, network: Arc<dyn Network>) -> Self {
-        Self { source, network, said: None, is_confirmed: AtomicBool::new(false) }
+        Self {
+            source,
+            network,
+            said: None,
+            is_confirmed: AtomicBool::new(false),
+            silent: Mutex::default(),
+            master_contact: Mutex::default(),
+        }
     }
 
     /// Fetches the configuration that the source has now; `previous` is the one in force.
@@ -105,6 +117,8 @@ impl ConfigWatcher {
         // Ask each address once, so that a silent coordinator costs one timeout only.
         let mut asked = BTreeSet::new();
         addresses.retain(|address| asked.insert(address.clone()));
+        // A former master that hangs would delay every phase of a move.
+        addresses.sort_by_key(|address| self.silent.lock().contains(address));
         let mut last = Err(SourceError::Coordinator {
             address: "(none)".to_owned(),
             reason: "no coordinator is known; give --coordinator or --config".to_owned(),
@@ -118,6 +132,10 @@ impl ConfigWatcher {
                 continue;
             }
             let mut fetched = fetch_coordinator(&*self.network, &address, previous).await;
+            match fetched {
+                Ok(_) => self.silent.lock().remove(&address),
+                Err(_) => self.silent.lock().insert(address.clone()),
+            };
             if let (Some(previous), Ok(offered)) = (previous, &fetched)
                 && let Err(Foreign::Configuration { offered: cluster, .. }) =
                     Foreign::check(previous, offered)
@@ -127,6 +145,10 @@ impl ConfigWatcher {
                     return fetched;
                 }
                 fetched = Err(SourceError::Stranger { address, cluster });
+            }
+            if is_master {
+                let id = previous.and_then(|it| it.config.master());
+                *self.master_contact.lock() = id.map(|id| (id.to_owned(), fetched.is_ok()));
             }
             last = match (last, fetched) {
                 (known @ (Ok(_) | Err(SourceError::Stranger { .. })), Err(_)) => known,
@@ -209,6 +231,7 @@ impl ConfigWatcher {
             let stranger =
                 fetched.as_ref().err().filter(|it| matches!(it, SourceError::Stranger { .. }));
             *cell.stranger.lock() = stranger.map(ToString::to_string);
+            cell.master_contact.lock().clone_from(&self.master_contact.lock());
             match fetched {
                 Ok(document) => {
                     self.said = None;

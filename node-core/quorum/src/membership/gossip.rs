@@ -66,11 +66,13 @@ impl Gossiper {
                 return;
             }
             // All nodes must learn at once if this one stops serving, or has a fault.
-            let GossipState { state, disk_fault, store_fault, .. } = self.own_state();
-            let news = Some((state, disk_fault.is_some(), store_fault.is_some()));
+            let (own, own_at) = (self.own_state(), Instant::now());
+            let news = Some((own.state, own.disk_fault.is_some(), own.store_fault.is_some()));
             let calls_all =
-                std::mem::replace(&mut told, news) != news || state != NodeState::Serving;
+                std::mem::replace(&mut told, news) != news || own.state != NodeState::Serving;
             self.exchange_all(round, calls_all).await;
+            let client = &self.replica_client;
+            client.membership.measure_lags(&client.config.current(), &own, own_at);
         }
     }
 
@@ -198,6 +200,7 @@ impl Gossiper {
             store_fault: None,
             brief: Some(self.replica_client.membership.brief()),
             bill_cents: None,
+            reaches_master: None,
             safety: None,
         }
     }

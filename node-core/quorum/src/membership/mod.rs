@@ -7,6 +7,7 @@
 
 mod cluster;
 mod gossip;
+mod lag;
 mod lists;
 mod pace;
 
@@ -122,6 +123,7 @@ pub struct Membership {
     uncovered: Mutex<BTreeMap<PartitionId, BTreeSet<NodeId>>>,
     /// Proxies that reported lately: the address where clients reach them, and the time of the report.
     proxies: Mutex<BTreeMap<NodeId, (String, Instant)>>,
+    lags: Mutex<lag::Lags>,
 }
 
 impl Membership {

@@ -19,6 +19,7 @@ fn gossip(node: &str, incarnation: u64) -> GossipState {
         store_fault: None,
         brief: None,
         bill_cents: None,
+        reaches_master: None,
         safety: None,
     }
 }

@@ -245,6 +245,7 @@ fn added(settings: &ClusterSettings, mask: bool) -> Vec<(String, Tree)> {
         ("expire", list(settings.expire.iter().map(rule).collect())),
         ("cors_origins", list(settings.cors_origins.iter().map(text).collect())),
         ("transaction_limit", settings.transaction_limit.map(window)),
+        ("failover", settings.failover.map(window)),
     ];
     all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }

@@ -11,6 +11,7 @@ mod automatic;
 mod canonical;
 mod change;
 mod error;
+mod failover;
 mod features;
 mod fields;
 mod migration;
@@ -27,6 +28,7 @@ mod yaml;
 pub use automatic::{Automatic, Autoscale, Claim, VACANT};
 pub use change::{check_change, check_startable};
 pub use error::ConfigError;
+pub use failover::Succession;
 pub use fields::{BadName, check_name};
 pub use migration::{Migration, Phase, Placement, ReplicaSet};
 pub use model::{

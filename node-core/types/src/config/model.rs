@@ -301,6 +301,9 @@ pub struct ClusterSettings {
     pub cors_origins: Vec<String>,
     /// Longest time of a transaction that writes a segment; `None` is [`Self::TRANSACTION_LIMIT_DEFAULT`].
     pub transaction_limit: Option<Duration>,
+    /// Time without the master after which another coordinator takes over; zero means never. `None` leaves it to
+    /// [`Self::failover_of`].
+    pub failover: Option<Duration>,
 }
 
 impl ClusterSettings {
@@ -426,6 +429,7 @@ impl Default for ClusterSettings {
             expire: Vec::new(),
             cors_origins: Vec::new(),
             transaction_limit: None,
+            failover: None,
         }
     }
 }

@@ -11,6 +11,7 @@
 //! Released programs refuse a key of `configuration` that they do not know. So later keys are in `"added": {…}`, which
 //! they ignore. That is outside the hash too, but a change of it gets a new number. It also has the configured
 //! sizes that count as placeholders in `configuration` (`sizes.rs`).
+//! The same holds for `"stands_in_for"` and `"ordered"`, which only coordinators use (`failover.rs`).
 //!
 //! Invariant: `sha256` is the hash of the exact bytes of `configuration` in its canonical form,
 //! followed by those of `table` and `migration`. Each row of the table names `buckets_per_key`
@@ -30,7 +31,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     Config, ConfigError, Deployment, Migration, NodeConfig, Phase, Placement, Quorum, ReplicaSet,
-    VACANT,
+    Succession, VACANT,
 };
 use crate::{
     ClusterId, Epoch, ErrorKind, Lineage, NodeId, PartitionId, limits::PUBLISHED_BYTES_MAX,
@@ -103,6 +104,8 @@ pub struct Published {
     pub migration: Option<Migration>,
     /// The cluster that it belongs to; `None` if its source does not know or tell that.
     pub cluster: Option<Lineage>,
+    /// What the next master must know.
+    pub succession: Succession,
     canonical: Arc<str>,
     /// The keys that are published beside `canonical`.
     added: Option<Arc<str>>,
@@ -144,6 +147,10 @@ struct Form<'a> {
     cluster: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     restored_from: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stands_in_for: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ordered: Option<&'a str>,
 }
 
 #[derive(Deserialize)]
@@ -161,6 +168,10 @@ struct FormIn<'a> {
     cluster: Option<String>,
     #[serde(default)]
     restored_from: Vec<String>,
+    #[serde(default)]
+    stands_in_for: Option<String>,
+    #[serde(default)]
+    ordered: Option<String>,
 }
 
 impl FormIn<'_> {
@@ -279,6 +290,7 @@ impl Published {
             config,
             migration,
             cluster: None,
+            succession: Succession::default(),
             canonical,
             table_text,
             tables,
@@ -320,6 +332,8 @@ impl Published {
             migration,
             cluster,
             restored_from,
+            stands_in_for: self.succession.stands_in_for.as_deref(),
+            ordered: self.succession.ordered.as_deref(),
         })
         .expect("maps with text keys and texts always have a JSON form")
     }
@@ -380,7 +394,9 @@ impl Published {
         let cluster = form.lineage()?;
         let document =
             Self::assemble(form.epoch.number, texts, Arc::new(config), tables, form.migration)?;
-        Ok(document.of_cluster(cluster))
+        let succession =
+            Succession { stands_in_for: form.stands_in_for, ordered: form.ordered.map(Into::into) };
+        Ok(Self { cluster, succession, ..document })
     }
 
     /// The exponent k of the cluster's 2^k partitions.
@@ -490,8 +506,17 @@ impl Published {
 
 /// Corrects the hash in a document for the fuzzer. `None` if the bytes do not have the right shape.
 pub(crate) fn rehashed(bytes: &[u8]) -> Option<Vec<u8>> {
-    let FormIn { mut epoch, configuration, added, table, migration, cluster, restored_from } =
-        serde_json::from_slice(bytes).ok()?;
+    let FormIn {
+        mut epoch,
+        configuration,
+        added,
+        table,
+        migration,
+        cluster,
+        restored_from,
+        stands_in_for,
+        ordered,
+    } = serde_json::from_slice(bytes).ok()?;
     epoch.sha256 = hex(&sha256(configuration.get(), table.get(), migration.as_ref()));
     let migration = migration.as_ref();
     serde_json::to_vec(&Form {
@@ -502,6 +527,8 @@ pub(crate) fn rehashed(bytes: &[u8]) -> Option<Vec<u8>> {
         migration,
         cluster,
         restored_from,
+        stands_in_for: stands_in_for.as_deref(),
+        ordered: ordered.as_deref(),
     })
     .ok()
 }

@@ -80,6 +80,7 @@ const ROOT_KEYS: &[&str] = &[
     "expire",
     "cors_origins",
     "transaction_limit",
+    "failover",
 ];
 const DEPLOYMENT_KEYS: &[&str] = &[
     "read_repair",
@@ -134,6 +135,7 @@ impl Config {
                 "transaction_limit" => {
                     self.cluster.transaction_limit = Some(transaction_limit(key, value)?);
                 }
+                "failover" => self.cluster.failover = Some(super::failover::read(key, value)?),
                 other => {
                     if let Some(known) = SizeKey::ALL.into_iter().find(|it| it.path() == other) {
                         known.set(&mut self.cluster, Some(size(key, value, 0, SIZE_MAX)?));
@@ -249,6 +251,7 @@ fn cluster(fields: &Fields<'_>) -> Result<ClusterSettings, ConfigError> {
         expire: fields.optional("expire", http::expire)?.unwrap_or_default(),
         cors_origins: fields.optional("cors_origins", http::origins)?.unwrap_or_default(),
         transaction_limit: fields.optional("transaction_limit", transaction_limit)?,
+        failover: fields.optional("failover", super::failover::read)?,
     })
 }
 

@@ -81,10 +81,14 @@ impl Coordinators {
     /// Writes the order that ends the last one, unless that ends by itself. Call it repeatedly,
     /// because some orders must be taken first.
     pub async fn bring_to_end(&self) {
+        let Ok(Some(newest)) = self.newest().await else { return };
+        if self.0.scenario.failover {
+            // A new master ignores its file, and asks for a change.
+            self.put_back_with(&format!("# ordered at configuration {}\n", newest.epoch.number));
+        }
         if self.0.scenario.moves.is_none() {
             return;
         }
-        let Ok(Some(newest)) = self.newest().await else { return };
         let next = self.0.wanted.lock().stand.to_end(&newest, self.0.finish_at_end);
         if let Some(stand) = next {
             self.write(newest.epoch.number, stand);

@@ -91,6 +91,10 @@ impl World {
             Fault::Sleep { node, down } => self.stop_all(node, down),
             Fault::Demand(nodes) => inner.demand.store(nodes, Ordering::Relaxed),
             Fault::Stranger { how, node, lasts } => self.meet(how, node, lasts),
+            Fault::MastersInMoves(loss) => {
+                self.demand_of_masters(self.clone().lose_masters_in_moves(loss));
+            }
+            Fault::MasterAndNode => self.demand_of_masters(self.clone().lose_master_and_node()),
             Fault::TakeOver => inner.coordinators.take_over(),
             Fault::Cut { hosts, one_way, stall, lasts } => {
                 let kind = if stall { CutKind::Stall } else { CutKind::Vanish };
@@ -205,7 +209,7 @@ impl World {
         }
     }
 
-    fn hosts(&self) -> Vec<String> {
+    pub(super) fn hosts(&self) -> Vec<String> {
         let mut hosts = self.processes();
         hosts.extend(self.inner.coordinators.hosts());
         hosts.extend((0..self.inner.scenario.clients).map(|n| client::host(self.scenario(), n)));

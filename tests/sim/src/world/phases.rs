@@ -201,6 +201,8 @@ impl World {
         self.quiet(within).await?;
         match number(coordinators.newest().await?) {
             after if after == before + 1 => Ok(()),
+            // The master may start later than its standby.
+            after if self.inner.scenario.failover && before < after => Ok(()),
             after => Err(format!("after configuration {before} the next one is {after}")),
         }
     }

@@ -2,6 +2,7 @@
 //! docs/reference/commands.md (`command/reference.rs` writes it).
 
 mod activate;
+mod apply;
 mod attach;
 mod backup;
 mod detach;
@@ -54,6 +55,8 @@ pub(crate) struct CtlArgs {
 
 #[derive(Debug, Subcommand)]
 enum CtlCommand {
+    /// Make the cluster match a configuration file: its settings, and its nodes
+    Apply(apply::ApplyArgs),
     /// Add nodes, and move their share of the partitions to them
     Attach(attach::AttachArgs),
     /// Remove nodes, after their data has moved to others
@@ -107,6 +110,7 @@ enum CtlCommand {
 
 pub(crate) async fn run(args: CtlArgs) -> Result<ExitCode, Failure> {
     match args.command {
+        CtlCommand::Apply(args) => apply::run(args).await,
         CtlCommand::Attach(args) => attach::run(args).await,
         CtlCommand::Detach(args) => detach::run(args).await,
         CtlCommand::Replace(args) => replace::run(args).await,

@@ -1,5 +1,6 @@
 //! `tako ctl status`: shows the state that every node reports, the coordinator, and a running migration.
 
+mod lag;
 mod safety;
 mod summary;
 
@@ -57,7 +58,8 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
     let mut repeats = 0..REPEATS_MAX;
     let (nodes, summary) = loop {
         let awake = document.nodes().filter(|_| !document.is_asleep());
-        let nodes: Vec<Value> = join_all(awake.map(|node| ask(&http, node))).await;
+        let mut nodes: Vec<Value> = join_all(awake.map(|node| ask(&http, node))).await;
+        lag::combine(&mut nodes);
         let summary = Summary::of(&view.status, &nodes);
         if !summary.may_be_old || repeats.next().is_none() {
             break (nodes, summary);
@@ -107,6 +109,7 @@ async fn ask(http: &Http, node: &NodeConfig) -> Value {
             own["epoch"] = said["epoch"].clone();
             // Releases before 0.2.0 report none.
             own["version"] = said["version"].as_str().unwrap_or(UNREPORTED_VERSION).into();
+            own[lag::OF_ALL] = lag::of_all(rows);
             own["health"] = said["health"].clone();
             own["safety"] = said["safety"].clone();
             own["configuration_refused"] = said["configuration_refused"].clone();
@@ -187,6 +190,15 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
     }
     for node in config.active_deployment().away() {
         text.push_str(&format!("\n{} is replaced until it returns, or is detached", node.id));
+    }
+    if let Some(line) = lag::line(nodes) {
+        text.push_str(&format!("\n{line}"));
+    }
+    for standby in coordinator["failover"]["silent"].as_array().into_iter().flatten() {
+        text.extend(standby.as_str().map(|id| format!("\ncoordinator {id} does not answer")));
+    }
+    if let Some(why) = coordinator["failover"]["waits_for"].as_str() {
+        text.push_str(&format!("\nno other coordinator takes over: {why}"));
     }
     if let Some(why) = coordinator["automatic_move_blocked"].as_str() {
         text.push_str(&format!("\nno automatic move: {why}"));

@@ -260,7 +260,7 @@ pub(crate) async fn start(
 
 /// Returns the order that starts the migration, or `None` if it runs already. The plan is `None` if there is
 /// nothing to do.
-async fn lay_out(
+pub(crate) async fn lay_out(
     coordinators: &Coordinators,
     view: &View,
     deployment: &Deployment,

@@ -66,6 +66,8 @@ pub struct GossipState {
     pub bill_cents: Option<u32>,
     /// Its report on the safety of the data. Proxies and older releases send none.
     pub safety: Option<Box<Safety>>,
+    /// True if the master coordinator answered its last call. Proxies and older releases send none.
+    pub reaches_master: Option<bool>,
 }
 
 /// The short forms of a node's lists of all others, which keep gossip short in a large cluster.

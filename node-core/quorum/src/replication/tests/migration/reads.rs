@@ -105,6 +105,7 @@ impl Scene {
                 store_fault: None,
                 brief: None,
                 bill_cents: None,
+                reaches_master: None,
                 safety: None,
             };
             self.serving.replica_client.membership.on_gossip(state, None);

@@ -1,0 +1,33 @@
+# The nodes. Kubernetes updates them one by one, and waits for each to be ready.
+{{- $pod := include "tako.nodePod" . }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}-node
+  labels:
+    {{- include "tako.selector" (list . "node") | nindent 4 }}
+  annotations:
+    # Tells the next upgrade if it restarts the nodes (hooks.yaml).
+    tako/pod: {{ sha256sum $pod | quote }}
+spec:
+  replicas: {{ .Values.nodes.count }}
+  serviceName: {{ .Release.Name }}-peers
+  # No node is ready before the others run.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.nodes.minReadySeconds }}
+  selector:
+    matchLabels:
+      {{- include "tako.selector" (list . "node") | nindent 6 }}
+  template:
+    {{- $pod | nindent 4 }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.nodes.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.nodes.volumeSize }}}

@@ -1,0 +1,173 @@
+//! `tako ctl apply`: sends orders until the cluster matches a file. `apply/step.rs` decides each order.
+//!
+//! Invariant: each order follows from the configuration in force. So the command outlasts restarts and changes of
+//! the master, and may be interrupted and repeated.
+
+mod step;
+
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
+
+use clap::Args;
+use serde_json::json;
+use tako_types::{
+    ErrorKind,
+    config::{Config, format_duration, parse_duration},
+};
+use tokio::time::{sleep, timeout};
+
+use self::step::{Step, next, with_settings};
+use crate::{
+    command::{
+        check,
+        coordinators::{CommonArgs, Coordinators},
+        migrate::{
+            lay_out,
+            orders::{check_cluster, conflict},
+            progress::in_words,
+        },
+        output::{Output, print, print_json},
+    },
+    failure::Failure,
+};
+
+const ASK_EVERY: Duration = Duration::from_millis(300);
+
+const AFTER_HELP: &str = "\
+Examples:
+  tako ctl apply cluster.yaml
+  tako ctl apply cluster.yaml --defer-new-nodes     before the new nodes are started
+
+The file describes the wanted cluster, with one deployment of any name. The command publishes its
+settings. If its nodes differ, the command moves the cluster there and waits for the end. If it has the
+nodes that a running move leaves, that move is aborted. Settings that nodes read at their start still
+need a restart.
+
+Exit codes: 0 the cluster matches the file; 2 the file is invalid, or of another cluster; 4 the change is
+not possible now, or would lose data; 9 the time is over, and a move continues by itself.";
+
+/// Arguments of `tako ctl apply`.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub(super) struct ApplyArgs {
+    /// The wanted configuration
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Leave out a move that adds nodes; a later run makes it
+    #[arg(long)]
+    defer_new_nodes: bool,
+    /// Longest time to wait for coordinators and moves
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10m")]
+    timeout: Duration,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(super) async fn run(args: ApplyArgs) -> Result<ExitCode, Failure> {
+    let file = check::load(&args.file)?;
+    if file.target.is_some() || file.epoch.is_some() || !file.accept_loss.is_empty() {
+        return Err(Failure::invalid(format!(
+            "{}: apply steers the move by itself; remove target_deployment, migration and epoch",
+            args.file.display()
+        )));
+    }
+    let mut work = Work {
+        coordinators: Coordinators::new(&args.common.coordinators)?,
+        file,
+        defers: args.defer_new_nodes,
+        has_sent_settings: false,
+        changes: Vec::new(),
+        waits_for: "no coordinator has answered".to_owned(),
+    };
+    let Ok(ended) = timeout(args.timeout, work.carry_out()).await else {
+        let text = format!("not done after {}: {}", format_duration(args.timeout), work.waits_for);
+        return Err(Failure::new(ErrorKind::Deadline, text));
+    };
+    let is_deferred = ended? == Step::Deferred;
+    match args.common.output {
+        Output::Json => print_json(&json!({ "changes": work.changes, "deferred": is_deferred }))?,
+        Output::Text => print(&match (work.changes.join("; "), is_deferred) {
+            (done, false) if done.is_empty() => "The cluster matches the file already.".to_owned(),
+            (done, false) => format!("The cluster matches the file: {done}."),
+            (done, true) if done.is_empty() => "The new nodes are left for later.".to_owned(),
+            (done, true) => format!("The new nodes are left for later; {done}."),
+        })?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// One run of the command.
+struct Work {
+    coordinators: Coordinators,
+    file: Config,
+    defers: bool,
+    has_sent_settings: bool,
+    /// The changes so far, in words.
+    changes: Vec<String>,
+    waits_for: String,
+}
+
+impl Work {
+    /// Returns [`Step::Done`] or [`Step::Deferred`].
+    async fn carry_out(&mut self) -> Result<Step, Failure> {
+        loop {
+            match self.take_step().await {
+                Ok(end @ (Step::Done | Step::Deferred)) => return Ok(end),
+                Ok(_) => {}
+                Err(failure) if failure.kind() == ErrorKind::StaleEpoch => {}
+                Err(failure) if failure.kind() == ErrorKind::Unavailable => {
+                    self.show(failure.to_string());
+                }
+                Err(failure) => return Err(failure),
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn take_step(&mut self) -> Result<Step, Failure> {
+        let view = self.coordinators.view().await?;
+        let in_force = &view.published;
+        check_cluster(&in_force.config, &self.file)?;
+        if in_force.migration.is_none() && !self.has_sent_settings {
+            self.coordinators.order(&view, &with_settings(in_force, &self.file)?).await?;
+            self.has_sent_settings = true;
+            if self.coordinators.view().await?.published.config.sha256() != in_force.config.sha256()
+            {
+                self.changes.push("the settings have changed".to_owned());
+            }
+            return Ok(Step::Wait);
+        }
+        let goal = view.status["migration"]["goal"].as_str();
+        let step = next(in_force, goal, &self.file, self.defers)?;
+        match &step {
+            Step::Begin(wanted) => {
+                let (order, plan) =
+                    lay_out(&self.coordinators, &view, wanted, &BTreeSet::new()).await?;
+                if let Some(plan) = plan.filter(|plan| !plan.refused.is_empty()) {
+                    return Err(conflict(format!(
+                        "the move is refused: {}",
+                        plan.refused.join("; ")
+                    )));
+                }
+                if let Some(order) = order {
+                    self.coordinators.order(&view, &order).await?;
+                }
+            }
+            Step::Steer(order, change) => {
+                self.coordinators.order(&view, order).await?;
+                if !self.changes.contains(change) {
+                    self.changes.push(change.clone());
+                }
+            }
+            Step::Wait => self.show(in_words(&view.status)),
+            Step::Done | Step::Deferred => {}
+        }
+        Ok(step)
+    }
+
+    fn show(&mut self, waits_for: String) {
+        if waits_for != self.waits_for {
+            eprintln!("{waits_for}");
+            self.waits_for = waits_for;
+        }
+    }
+}
