@@ -7,7 +7,13 @@
 //!   certificates then stay in force; old tokens only if they stand unchanged in the file.
 //! - Secrets come from files or the environment, never from arguments, which every user of a machine can see.
 
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use clap::Args;
 use tako_flatbuf::{Certificates, Listener, Network, TlsError, TlsListener, TlsNetwork};
@@ -89,13 +95,25 @@ pub(crate) struct AskArgs {
 impl AskArgs {
     pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
         let token = match &self.token_file {
-            Some(path) => Some(std::fs::read(path).and_then(text_of).map_err(|error| {
+            Some(path) => Some(read_once(path).map_err(|error| {
                 Failure::invalid(format!("cannot read the token in {}: {error}", path.display()))
             })?),
             None => std::env::var(TOKEN_VARIABLE).ok(),
         };
         Ok(token.map(|token| token.trim().to_owned()).filter(|token| !token.is_empty()))
     }
+}
+
+/// The text of a file as this process first read it. A pipe, such as /dev/stdin, can be read only once.
+fn read_once(path: &Path) -> io::Result<String> {
+    static TEXTS: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
+    let mut texts = TEXTS.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(text) = texts.get(path) {
+        return Ok(text.clone());
+    }
+    let text = std::fs::read(path).and_then(text_of)?;
+    texts.insert(path.to_owned(), text.clone());
+    Ok(text)
 }
 
 /// Returns the network between members, for a process that only calls others.
@@ -290,6 +308,16 @@ mod tests {
     use std::fs::{self, File};
 
     use super::*;
+
+    #[test]
+    fn a_file_with_a_token_is_read_only_once() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for content in ["secret\n", ""] {
+            fs::write(file.path(), content).expect("written");
+            let ask = AskArgs { token_file: Some(file.path().to_owned()), ..AskArgs::default() };
+            assert_eq!(ask.token().ok().flatten().as_deref(), Some("secret"));
+        }
+    }
 
     #[tokio::test]
     async fn a_change_is_seen_even_if_it_keeps_the_length_and_the_time_of_the_file() {

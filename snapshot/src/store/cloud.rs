@@ -125,7 +125,13 @@ fn http_options(settings: &StoreSettings) -> impl Iterator<Item = (ClientConfigK
 
 /// The error of a client that cannot be built.
 fn unusable(settings: &StoreSettings, error: &object_store::Error) -> StoreError {
-    wrong(format!("`{}`: {error}", settings.url))
+    // The HTTP client says only "builder error", for example on a machine without certificates of authorities.
+    let causes = std::iter::successors(std::error::Error::source(error), |it| it.source());
+    let (text, cause) = (error.to_string(), causes.last().map(ToString::to_string));
+    match cause.filter(|cause| !text.contains(cause)) {
+        Some(cause) => wrong(format!("`{}`: {text}: {cause}", settings.url)),
+        None => wrong(format!("`{}`: {text}", settings.url)),
+    }
 }
 
 /// Checks a value that the client puts into a header. The client would panic on a wrong one.

@@ -64,7 +64,7 @@ def keep_evidence(site: Site) -> None:
 
 def main() -> None:
     given = options()
-    install_tools({"ip": "iproute2", "curl": "curl"})
+    install_tools({"ip": "iproute2", "curl": "curl", "openssl": "openssl"})
     output_of(ROOT / "tests/kubernetes/install")
     programs.minio()
     disk = guest.prepare() if given.run == "guest" else None

@@ -1,6 +1,6 @@
 """Runs a pod's one container in namespaces of its own, with its real command, variables, files and user.
 
-Its root has only the program and the C library, and is read-only. Limits of memory and the seccomp profile are not
+Its root has only the program, the C library and the public authorities, and is read-only. Limits of memory and the seccomp profile are not
 applied. A field that this stand-in does not know fails the pod.
 """
 
@@ -21,6 +21,7 @@ from kube.control_plane import ControlPlane
 DOCKERFILE = (ROOT / "cmd/tako/package/image/Dockerfile").read_text()
 ENTRYPOINT = json.loads(re.search(r"^ENTRYPOINT (.*)", DOCKERFILE, re.MULTILINE)[1])
 WORKDIR = re.search(r"^WORKDIR (.*)", DOCKERFILE, re.MULTILINE)[1]
+BASE_IMAGE = ["/lib", "/lib64", "/dev", "/etc/ssl/certs"]
 KNOWN_FIELDS = """
 name image imagePullPolicy command args env envFrom ports resources securityContext volumeMounts livenessProbe
 readinessProbe terminationMessagePath terminationMessagePolicy
@@ -102,7 +103,7 @@ class Container:
             raise CannotStart("CreateContainerError", f"the stand-in does not know {unknown}")
         folders, variables = self.update_volumes(), self.variables()
         root = self.folder / "root"
-        mounts = [(Path(it), it, True) for it in ("/lib", "/lib64", "/dev") if Path(it).exists()]
+        mounts = [(Path(it), it, True) for it in BASE_IMAGE if Path(it).exists()]
         mounts += [(folders[it["name"]], it["mountPath"], it.get("readOnly")) for it in self.spec["volumeMounts"]]
         for place in ["/usr/bin", "/etc", "/proc", "/tmp", WORKDIR, *(place for _, place, _ in mounts)]:
             Path(f"{root}{place}").mkdir(parents=True, exist_ok=True)

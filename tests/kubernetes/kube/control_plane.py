@@ -45,14 +45,15 @@ class ControlPlane:
         return file
 
     def start(self, *without_controllers: str) -> None:
-        workspace, key = self.workspace, self.tls / "key.pem"
+        workspace, key = self.workspace, self.tls / "accounts.pem"
+        output_of("openssl", "genrsa", "-out", key)
         workspace.start("etcd", TOOLS / "etcd", "--data-dir", "etcd")
         tokens = workspace.write("api-tokens.csv", f"{TOKEN},admin,admin,system:masters\n")
         server = workspace.start(
             "kube-apiserver",
             TOOLS / "kube-apiserver",
             *["--etcd-servers=http://127.0.0.1:2379", f"--advertise-address={HOST}"],
-            *[f"--tls-cert-file={self.tls}/cert.pem", f"--tls-private-key-file={key}"],
+            *[f"--tls-cert-file={self.tls}/cert.pem", f"--tls-private-key-file={self.tls}/key.pem"],
             *[f"--token-auth-file={tokens}", "--authorization-mode=RBAC", "--service-account-issuer=test"],
             *[f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}"],
             *[f"--service-cluster-ip-range={SERVICES}", "--kubelet-preferred-address-types=InternalIP"],

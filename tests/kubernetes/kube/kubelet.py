@@ -114,6 +114,7 @@ class Pod:
             container.start(self.program, self.network, self.address)
         except CannotStart as error:
             self.report("Pending", {"waiting": {"reason": error.args[0], "message": error.args[1]}})
+            self.warn(error.args[1])
             return
         code = self.supervise()
         message = container.log.read_text(errors="replace")[-2048:] if code else ""
@@ -124,6 +125,18 @@ class Pod:
         else:
             self.restarts, self.last_state = self.restarts + 1, {"terminated": ended}
             self.report("Running", {"waiting": {"reason": "CrashLoopBackOff"}})
+
+    def warn(self, message: str) -> None:
+        namespace, name = self.name.split("/")
+        event = {
+            "metadata": {"generateName": name},
+            "involvedObject": {"kind": "Pod", "namespace": namespace, "name": name, "uid": self.uid},
+            "type": "Warning",
+            "reason": "Failed",
+            "message": message,
+        }
+        with contextlib.suppress(OSError):
+            self.api.ask("POST", f"/api/v1/namespaces/{namespace}/events", event)
 
     def supervise(self) -> int:
         """Returns the exit code."""

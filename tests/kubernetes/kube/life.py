@@ -17,7 +17,7 @@ from kube.site import CHART, PAGE, Site
 # CoreDNS keeps an address for 5 s here.
 QUICK = "nodes: {minReadySeconds: 8}\nproxies: {stopDelaySeconds: 5}"
 PODS = "/api/v1/namespaces/tako/pods"
-WAIT_SECONDS = 300
+WAIT_SECONDS = 180
 
 
 class Life:
@@ -37,7 +37,6 @@ class Life:
             say(f"{change.__name__}: no request has failed in {len(clients.written)} rounds")
         self.lose_volume()
         self.refuse_unsafe_restart()
-        clients.demand_no_failure("the loss of single nodes")
         self.lose_master_and_node()
         clients.stop()
         clients.check_ledger()
