@@ -39,11 +39,22 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
 fn run() -> io::Result<()> {
     // If the machine runs out of memory, the system ends this process first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    ignore_stop_signals();
     set_memory_limit(MEMORY_BYTES);
     let stream = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // The node has logged what this system lacks.
     let _ = confine();
     serve(stream)
+}
+
+/// systemd signals all processes of a unit, but a node that stops still needs this one for its open transactions. It
+/// ends when the node closes its connection.
+#[allow(unsafe_code, reason = "the standard library cannot ignore a signal")]
+fn ignore_stop_signals() {
+    for number in [libc::SIGTERM, libc::SIGINT] {
+        // SAFETY: no handler is installed, so no code runs in the context of a signal.
+        unsafe { libc::signal(number, libc::SIG_IGN) };
+    }
 }
 
 /// The settings by which a node starts these processes: about one for each thread that serves requests.

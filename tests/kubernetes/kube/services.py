@@ -26,12 +26,15 @@ def forward(listener: socket.socket, targets: Callable[[], list[Place]]) -> None
     """Runs without end. As with kube-proxy, a connection to a dead pod is not tried again."""
 
     def pass_on(client: socket.socket) -> None:
-        with client, contextlib.suppress(OSError, IndexError):
-            with socket.create_connection(random.choice(targets())) as server:
-                for end in (client, server):
-                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                threading.Thread(target=copy, args=(client, server), daemon=True).start()
-                copy(server, client)
+        with (
+            client,
+            contextlib.suppress(OSError, IndexError),
+            socket.create_connection(random.choice(targets())) as server,
+        ):
+            for end in (client, server):
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            threading.Thread(target=copy, args=(client, server), daemon=True).start()
+            copy(server, client)
 
     while True:
         threading.Thread(target=pass_on, args=(listener.accept()[0],), daemon=True).start()

@@ -239,7 +239,8 @@ fn a_node_that_stops_lets_an_open_transaction_commit() {
     stream.must_run("BEGIN; CREATE TABLE t AS SELECT 7 AS x");
     let mut nodes = ["n1", "n2", "n3"].into_iter().filter_map(|id| cluster.pid(id));
     let writer = nodes.find(|node| !children(*node).is_empty()).expect("a node that runs SQL");
-    signal(writer, Signal::TERM);
+    // systemd sends the signal to all processes of a unit.
+    children(writer).into_iter().chain([writer]).for_each(|process| signal(process, Signal::TERM));
     // New transactions go to another node from now on.
     wait_for("another node runs SQL", || {
         let _ = Stream::to(&ports, "shop").run("BEGIN; SELECT 1; ROLLBACK");
