@@ -1,10 +1,10 @@
 //! Holds a configuration back that turns on features, until all nodes have them, and an order that
-//! only seems to turn them off.
+//! only seems to turn them off. Keeps the commands of earlier releases from erasing later settings.
 //!
 //! Invariant: a node that does not answer may run an earlier release. So does one that was replaced, because it may
 //! come back.
 
-use tako_types::config::{Config, Published};
+use tako_types::config::{Config, Files, Published};
 
 use crate::{CoordinatorError, CoordinatorOptions, Nodes};
 
@@ -54,4 +54,23 @@ pub(crate) fn is_earlier_deactivation(in_force: &Published, order: &Config, text
     Config::is_written_out(text)
         && expected.sha256() == order.sha256()
         && 0 < result.generation(in_force.cluster_id())
+}
+
+/// Completes an order, read from `text`, that a command of the release 0.2.0 has made from the configuration in
+/// force. That command drops the settings that it does not know. `None` if nothing is missing.
+pub(crate) fn with_later_settings(
+    in_force: &Published,
+    order: &Config,
+    text: &str,
+) -> Option<Config> {
+    let (mut completed, kept) = (order.clone(), &in_force.config.cluster);
+    let settings = &mut completed.cluster;
+    settings.failover = settings.failover.or(kept.failover);
+    settings.transaction_limit = settings.transaction_limit.or(kept.transaction_limit);
+    if let Some((files, kept)) = settings.files.as_mut().zip(kept.files.as_ref())
+        && files.endings == [Files::ENDING_DEFAULT]
+    {
+        files.endings.clone_from(&kept.endings);
+    }
+    (completed != *order && Config::is_written_out(text)).then_some(completed)
 }

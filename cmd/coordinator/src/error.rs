@@ -63,8 +63,8 @@ pub enum CoordinatorError {
     },
     /// The file is older than a configuration that another coordinator published.
     #[error(
-        "the file is older than configuration {in_force} of another coordinator, so it is ignored; \
-         change the file, or send a configuration over HTTP"
+        "the file is older than configuration {in_force}, because another coordinator was the master; \
+         it is ignored until you change it, or send a configuration over HTTP"
     )]
     Superseded {
         /// The number in force.

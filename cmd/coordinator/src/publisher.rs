@@ -36,7 +36,7 @@ use tokio::{
 
 use crate::{
     CoordinatorError, CoordinatorOptions, Created,
-    activation::{check_support, is_earlier_deactivation},
+    activation::{check_support, is_earlier_deactivation, with_later_settings},
     cluster,
     config_update::{ConfigUpdate, MARK, Refusal, WAITING_MAX},
     decide::{Decision, Numbering, decide},
@@ -260,6 +260,8 @@ impl Publisher {
                 self.nodes.announce(&before.published, &in_force.published).await;
                 drive.reset();
             }
+            // A standby may see a change of the files a moment before the master does.
+            let may_pass = matches!(result, Err(CoordinatorError::NotMaster { .. }));
             let trouble = match result {
                 Ok(PollResult::Nothing) => continue,
                 Ok(PollResult::Settled) => None,
@@ -268,7 +270,11 @@ impl Publisher {
             if self.shared.note(source, trouble.clone())
                 && let Some(trouble) = trouble
             {
-                tracing::error!(trouble, "the configuration in force stays");
+                if may_pass {
+                    tracing::warn!(trouble, "the master has not published this coordinator's file");
+                } else {
+                    tracing::error!(trouble, "the configuration in force stays");
+                }
             }
         }
     }
@@ -397,6 +403,9 @@ impl Publisher {
                        deactivate with the coordinator's release";
             return Err(Refusal::NotNow(why.to_owned()).into());
         }
+        let completed =
+            unless.and_then(|_| with_later_settings(&in_force.published, &config, &text));
+        let (text, config) = completed.map_or((text, config), |all| (all.to_yaml(), all));
         let path = &self.options.config_path;
         decide(Some(&in_force.published), &config, path, self.numbering()).map_err(before)?;
         check_support(&self.options, &in_force.published, &config).await.map_err(before)?;
@@ -569,8 +578,9 @@ fn review(
     let numbering = Numbering { id: &options.id, shared: options.store.is_some() };
     let is_master = numbering.other_master(&published.config).is_none();
     let is_same = succession::is_goal(published, file);
-    match decide(Some(published), file, &options.config_path, numbering)? {
-        Decision::Keep if is_same || !is_master => Ok(()),
+    match decide(Some(published), file, &options.config_path, numbering) {
+        Ok(Decision::Keep) if is_same || !is_master => Ok(()),
+        Err(error) if !is_master => Err(error),
         _ => Err(CoordinatorError::Superseded { in_force: published.epoch.number }),
     }
 }

@@ -125,6 +125,24 @@ async fn a_master_is_replaced_if_only_it_lacks_the_store() {
     c1.until_epoch(number).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_command_of_an_earlier_release_keeps_the_settings_that_it_does_not_know() {
+    let world = World::new().await;
+    let text = file("d", None, "failover: off\ntransaction_limit: 5m\n");
+    let c1 = world.machine("c1", &text).start().await;
+    let before = c1.published();
+    // Such a command knows only this part, and writes out every default.
+    let mut order = serde_json::from_slice::<serde_json::Value>(&before.encode()).expect("JSON")["configuration"].take();
+    order["request_deadline"] = "7s".into();
+    let (status, ..) = c1
+        .request("PUT /configuration HTTP/1.1\r\nif-match: *", order.to_string().as_bytes())
+        .await;
+    let settings = &c1.published().config.cluster;
+    assert_eq!((status, settings.request_deadline.as_secs()), (200, 7));
+    assert_eq!(settings.failover, Some(Duration::ZERO));
+    assert_eq!(settings.transaction_limit, Some(Duration::from_secs(300)));
+}
+
 /// Records the numbers of machines that a coordinator asks for.
 #[derive(Default)]
 struct Group(Mutex<Vec<usize>>);

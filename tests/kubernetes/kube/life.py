@@ -104,7 +104,7 @@ class Life:
         for wrong, cause in cases.items():
             site.refused(f"{install} --set {wrong}", "not done after 2s")
             describe = manual(PAGE, "kubectl describe pod")
-            wait(f"`{cause}` at the pod", lambda: cause in site.run(describe), WAIT_SECONDS, every=2)  # noqa: B023
+            wait(f"`{cause}` at the pod", lambda: cause in site.attempt(describe)[1], WAIT_SECONDS, every=2)  # noqa: B023
             site.run("helm uninstall tako --wait --cascade foreground")
         expect(list(site.bucket.iterdir()), [], "objects in the bucket")
         say("the pods name a wrong bucket, wrong keys and a missing secret")
@@ -134,6 +134,8 @@ class Life:
 
     def change_settings(self) -> None:
         before = self.uids()
+        self.site.run(self.upgrade_command({"settings.history": "false"}) + "; helm rollback tako --wait")
+        expect(self.published()["added"]["history"], "1d", "the history after a rollback")
         self.helm_upgrade({"settings.history": '"7d"', "settings.backups": '[{"every": "1m", "keep": 2}]'})
         expect(self.published()["added"]["history"], "7d", "the published history")
         expect(self.uids(), before, "the pods after a change that needs no restart")
@@ -142,6 +144,8 @@ class Life:
         pods, epoch = self.uids(), self.published()["epoch"]
         self.site.refused(self.upgrade_command({"partitions": "64"}), "the cluster has 32, the file says 64")
         self.site.refused(self.upgrade_command({"store.url": '"s3://bucket/other"'}), "store.url: the data are in")
+        larger = {"nodes.volumeSize": '"30Gi"', "settings.history": '"3d"'}
+        self.site.refused(self.upgrade_command(larger), "nodes.volumeSize and nodes.storageClass cannot change")
         expect((self.uids(), self.published()["epoch"]), (pods, epoch), "the pods and the configuration")
 
     def upgrade(self) -> None:

@@ -35,8 +35,13 @@ issuers: false
 partitions: 32
 # Number of nodes that hold each partition.
 copies: 3
-# Further keys of docs/reference/configuration.md, such as `backups` or `history`.
-settings: {}
+# Further keys of docs/reference/configuration.md, such as `backups`. These four are Tako's defaults. They stand here
+# because Tako keeps them as they are if a configuration leaves them out, and `helm rollback` should restore them.
+settings:
+  history: 1d
+  segment_history: 1d
+  changes: 1d
+  step_interval: 10m
 
 nodes:
   count: 3

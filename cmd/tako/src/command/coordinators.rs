@@ -235,6 +235,11 @@ impl Coordinators {
         Ok(CoordinatorState { address: address.to_owned(), published, etag, status })
     }
 
+    /// True if the coordinator with this id answers at this address.
+    pub(crate) async fn answers(&self, id: &str, address: &str) -> bool {
+        self.ask(address).await.is_ok_and(|answer| answer.status["id"] == id)
+    }
+
     /// Sends `config` to the master, if the document of `view` is still in force. Returns the master's
     /// status.
     ///
@@ -242,7 +247,7 @@ impl Coordinators {
     /// The kind gives the reason: [`ErrorKind::StaleEpoch`] if another document is in force by now.
     pub(crate) async fn order(&self, view: &View, config: &Config) -> Result<Value, Failure> {
         let address = view.master.as_ref().map_err(|why| Failure::unavailable(why.as_str()))?;
-        let mut config = config.clone();
+        let mut config = as_operators_file(&view.published, config);
         if let Some(heir) = &view.heir {
             config.master_coordinator = Some(heir.clone());
             config.epoch = Some(view.published.epoch.number.saturating_add(1));
@@ -256,6 +261,19 @@ impl Coordinators {
         let body = request.bytes().await.map_err(|error| failed_order(address, &error))?;
         Ok(serde_json::from_slice(&body).unwrap_or_default())
     }
+}
+
+/// An order with the master that the operator's file names. With the one that stands in for it, the coordinator
+/// would forget the failover, and the next file would hand the role back.
+fn as_operators_file(in_force: &Published, order: &Config) -> Config {
+    let mut order = order.clone();
+    let replaced = in_force.succession.stands_in_for.as_ref();
+    if let Some(replaced) = replaced.filter(|id| order.coordinators.contains_key(*id))
+        && order.master() == in_force.config.master()
+    {
+        order.master_coordinator = Some(replaced.clone());
+    }
+    order
 }
 
 fn failed_order(address: &str, error: &HttpError) -> Failure {
@@ -298,4 +316,26 @@ fn one_cluster(answers: &[CoordinatorState]) -> Result<Option<ClusterId>, Failur
 fn newest(answers: &[CoordinatorState]) -> Result<&CoordinatorState, Failure> {
     let newest = answers.iter().max_by_key(|answer| answer.published.epoch.number);
     newest.ok_or_else(|| Failure::unavailable("no coordinator answers"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_order_after_a_failover_names_the_master_of_the_operators_file() {
+        let file = |master: &str| {
+            let text = format!(
+                "master_coordinator: {master}\ncoordinators: {{c1: [h, 1], c2: [h, 2], c3: [h, 3]}}\n\
+                 active_deployment: d\n\
+                 deployments: {{d: {{hash: {{buckets_per_key: 1}}, buckets: {{b: {{n1: [h, 4]}}}}}}}}"
+            );
+            Config::parse(&text).expect("valid")
+        };
+        let mut in_force = tako_ring::publish(Arc::new(file("c2")), 1, None).expect("laid out");
+        assert_eq!(as_operators_file(&in_force, &file("c2")), file("c2"));
+        in_force.succession.stands_in_for = Some("c1".to_owned());
+        assert_eq!(as_operators_file(&in_force, &file("c2")), file("c1"));
+        assert_eq!(as_operators_file(&in_force, &file("c3")), file("c3"));
+    }
 }

@@ -5,9 +5,9 @@
 {{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc
 {{- end }}
 
-{{/* The addresses of all coordinators, separated by commas. */}}
+{{/* The addresses of two coordinators, separated by a comma. Their configuration names the others. */}}
 {{- define "tako.coordinators" -}}
-{{- range $n := until (int .Values.coordinators.count) -}}
+{{- range $n := until (int (min 2 .Values.coordinators.count)) -}}
 {{ if $n }},{{ end }}{{ $.Release.Name }}-coordinator-{{ $n }}.{{ include "tako.domain" $ }}:4710
 {{- end -}}
 {{- end }}

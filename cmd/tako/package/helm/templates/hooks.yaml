@@ -14,6 +14,10 @@ have started. So `tako ctl apply` runs before and after helm changes the pods.
 {{- $coordinators := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-coordinator" .Release.Name) }}
 {{- $before := int (dig "spec" "replicas" 0 $nodes) }}
 {{- $count := int .Values.nodes.count }}
+{{- $volume := dig "metadata" "annotations" "tako/volume" "" $nodes }}
+{{- if and $volume (ne $volume (printf "%s %s" .Values.nodes.volumeSize .Values.nodes.storageClass | trim)) }}
+  {{- fail (printf "nodes.volumeSize and nodes.storageClass cannot change; put `%s` back, and enlarge the claims with kubectl" $volume) }}
+{{- end }}
 {{- $prepareAt := "pre-upgrade,pre-rollback" }}
 {{- if and $coordinators (not (dig "status" "readyReplicas" 0 $coordinators)) }}
   {{- if lt $count $before }}
@@ -24,7 +28,8 @@ have started. So `tako ctl apply` runs before and after helm changes the pods.
 {{- else if and $nodes (ne (dig "metadata" "annotations" "tako/pod" "" $nodes) (include "tako.nodePod" . | sha256sum)) }}
   {{- /* Kubernetes stops the last node without a look at the others. Their probes guard all later steps. */}}
   {{- $first := printf "%s-node-%d" .Release.Name (sub (min $count $before) 1) }}
-  {{- if lt 2 (int .Values.copies) }}
+  {{- /* With fewer than three copies, no restart is safe. */}}
+  {{- if lt 2 (int (dig "metadata" "annotations" "tako/copies" "3" $nodes)) }}
     {{- $jobs = append $jobs (dict "name" "safe-to-stop" "hooks" "pre-upgrade" "weight" 1 "args" (list "ctl" "safe-to-stop" $first)) }}
   {{- end }}
 {{- end }}

@@ -7,8 +7,10 @@ metadata:
   labels:
     {{- include "tako.selector" (list . "node") | nindent 4 }}
   annotations:
-    # Tells the next upgrade if it restarts the nodes (hooks.yaml).
+    # These tell the next upgrade what it changes (hooks.yaml).
     tako/pod: {{ sha256sum $pod | quote }}
+    tako/copies: {{ quote .Values.copies }}
+    tako/volume: {{ printf "%s %s" .Values.nodes.volumeSize .Values.nodes.storageClass | trim | quote }}
 spec:
   replicas: {{ .Values.nodes.count }}
   serviceName: {{ .Release.Name }}-peers

@@ -15,7 +15,7 @@ use tako_types::{
 };
 use tokio::time::{sleep, timeout};
 
-use self::step::{Step, next, with_settings};
+use self::step::{Step, kept_settings, new_master, next, with_settings};
 use crate::{
     command::{
         check,
@@ -128,8 +128,22 @@ impl Work {
         let in_force = &view.published;
         check_cluster(&in_force.config, &self.file)?;
         if in_force.migration.is_none() && !self.has_sent_settings {
-            self.coordinators.order(&view, &with_settings(in_force, &self.file)?).await?;
+            let order = with_settings(in_force, &self.file)?;
+            if let Some((id, address)) = new_master(in_force, &order)?
+                && !self.coordinators.answers(id, &address.to_string()).await
+            {
+                return Err(conflict(format!(
+                    "the file makes {id} the master, but it does not answer at {address}; start it, or \
+                     name another one as master_coordinator"
+                )));
+            }
+            self.coordinators.order(&view, &order).await?;
             self.has_sent_settings = true;
+            for key in kept_settings(in_force, &self.file) {
+                eprintln!(
+                    "warning: `{key}` stays as it is in force, because the file leaves it out"
+                );
+            }
             if self.coordinators.view().await?.published.config.sha256() != in_force.config.sha256()
             {
                 self.changes.push("the settings have changed".to_owned());

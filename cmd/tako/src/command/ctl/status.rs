@@ -194,8 +194,12 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
     if let Some(line) = lag::line(nodes) {
         text.push_str(&format!("\n{line}"));
     }
-    for standby in coordinator["failover"]["silent"].as_array().into_iter().flatten() {
-        text.extend(standby.as_str().map(|id| format!("\ncoordinator {id} does not answer")));
+    // This is the master's own status, if it answers.
+    let silent_master = config.master().filter(|master| coordinator["id"] != *master);
+    text.extend(silent_master.map(|id| format!("\nthe master coordinator {id} does not answer")));
+    let silent = coordinator["failover"]["silent"].as_array().into_iter().flatten();
+    for id in silent.filter_map(Value::as_str).filter(|id| Some(*id) != silent_master) {
+        text.push_str(&format!("\ncoordinator {id} does not answer"));
     }
     if let Some(why) = coordinator["failover"]["waits_for"].as_str() {
         text.push_str(&format!("\nno other coordinator takes over: {why}"));

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tako_types::config::{Config, Deployment, Phase, Published, check_change};
+use tako_types::config::{Address, Config, Deployment, Phase, Published, check_change};
 
 use crate::{
     command::migrate::orders::{Goal, checked, conflict, next_name, steer},
@@ -44,6 +44,41 @@ pub(super) fn with_settings(in_force: &Published, file: &Config) -> Result<Confi
         config.deployments.retain(|name, _| *name == present.name);
         checked(config)
     })
+}
+
+/// The master after `order`, if it is another one or has another address. It must run, or nobody could take that back.
+pub(super) fn new_master<'a>(
+    in_force: &Published,
+    order: &'a Config,
+) -> Result<Option<(&'a String, &'a Address)>, Failure> {
+    let (before, all) = (&in_force.config, &order.coordinators);
+    if all.is_empty() && !before.coordinators.is_empty() {
+        return Err(Failure::invalid("the file has no coordinators; name those of the cluster"));
+    }
+    let master_of = |config: &Config| {
+        config.master().or(config.coordinators.keys().next().map(String::as_str)).map(str::to_owned)
+    };
+    let (named, present) = (master_of(order), master_of(before));
+    let stays = named == in_force.succession.stands_in_for
+        && present.as_ref().is_some_and(|id| all.contains_key(id));
+    let master = if stays { &present } else { &named };
+    let next = master.as_ref().and_then(|id| all.get_key_value(id));
+    Ok(next.filter(|(id, address)| {
+        *master != present || before.coordinators.get(*id) != Some(address)
+    }))
+}
+
+/// The settings that stay as they are in force, although `file` leaves them out.
+pub(super) fn kept_settings(in_force: &Published, file: &Config) -> Vec<&'static str> {
+    let (kept, wanted) = (&in_force.config.cluster, &file.cluster);
+    let all = [
+        ("segment_history", kept.segment_history, wanted.segment_history),
+        ("changes", kept.changes, wanted.changes),
+        ("step_interval", kept.step_interval, wanted.step_interval),
+        ("history", kept.history, wanted.history),
+    ];
+    let left_out = all.into_iter().filter(|(_, kept, wanted)| kept.is_some() && wanted.is_none());
+    left_out.map(|(key, ..)| key).collect()
 }
 
 /// Chooses the next action for the layout. `goal` is the one that the master reports for the running move.
@@ -164,6 +199,27 @@ mod tests {
         assert_eq!(steps("hold", false), ["end with d-1", "Conflict", "end with d-2"]);
         assert_eq!(steps("finish", false), ["end with d-1", "Conflict", "Wait"]);
         assert_eq!(steps("abort", true), ["Wait", "Conflict", "Deferred"]);
+    }
+
+    #[test]
+    fn a_file_may_name_another_master_or_move_it() {
+        let two = "coordinators: {c1: [h, 1], c2: [h, 2]}";
+        let config = file(3, &format!("{two}\nmaster_coordinator: c2"));
+        let mut in_force = tako_ring::publish(Arc::new(config), 1, None).expect("laid out");
+        let master = |in_force: &Published, more: &str| {
+            let order = with_settings(in_force, &file(3, more)).expect("an order");
+            new_master(in_force, &order)
+                .ok()
+                .map(|found| found.map(|(id, at)| format!("{id} {at}")))
+        };
+        let by_c1 = format!("{two}\nmaster_coordinator: c1");
+        assert_eq!(master(&in_force, two), Some(None));
+        assert_eq!(master(&in_force, &by_c1), Some(Some("c1 h:1".into())));
+        assert_eq!(master(&in_force, "coordinators: {z1: [h, 9]}"), Some(Some("z1 h:9".into())));
+        assert_eq!(master(&in_force, "coordinators: {c2: [h, 9]}"), Some(Some("c2 h:9".into())));
+        assert_eq!(master(&in_force, ""), None);
+        in_force.succession.stands_in_for = Some("c1".into());
+        assert_eq!(master(&in_force, &by_c1), Some(None), "c2 stands in for it");
     }
 
     #[test]
