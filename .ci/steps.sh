@@ -266,10 +266,13 @@ step_machines() {
     tests/machines/run arm
 }
 
-step seldom kubernetes "the Helm chart on Kubernetes' control plane: install, upgrade, grow, shrink and failures"
+step seldom kubernetes "the Helm chart on Kubernetes: install, upgrade, grow, shrink and failures"
 step_kubernetes() {
     cargo test --workspace --no-run
     tests/kubernetes/run life --tako target/debug/tako
+    # The guest is emulated, and needs an optimized program.
+    cargo build --release --package tako
+    tests/kubernetes/run guest --tako target/release/tako
 }
 
 step seldom soak 'two hours of load and faults over MinIO: memory, descriptors, disks and the store are flat'

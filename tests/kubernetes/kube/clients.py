@@ -75,6 +75,6 @@ class Clients:
         with contextlib.closing(self.connect()) as connection:
             for number in self.written:
                 expect(self.ask(connection, "GET", f"/values/ledger/{number}"), str(number).encode(), "a value")
-            rows = json.loads(self.sql(connection, "SELECT n FROM ledger"))
-            lost = set(self.written) - {row["n"] for row in rows}
+            rows = json.loads(self.sql(connection, "SELECT n FROM ledger"))["rows"]
+            lost = set(self.written) - {number for (number,) in rows}
             expect(lost, set(), "acknowledged rows that are lost")

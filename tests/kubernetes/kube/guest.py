@@ -17,12 +17,14 @@ from machines.guest import SECONDS_MAX, Guest
 from machines.image import Image, image, install_tools
 
 from kube import volumes
+from kube.clients import Clients
 from kube.control_plane import TOOLS
+from kube.services import Services
 from kube.site import IMAGE, PAGE, Site
 
 MACHINE, PODS, PAUSE = "a1", "10.244.0.0/24", "registry.example/pause:1"
-SMALL = "{resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 512Mi}}}"
-VALUES = f"nodes: {SMALL}\nproxies: {SMALL}\npartitions: 4\napplyTimeout: 12m"
+SMALL = "resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 512Mi}}"
+VALUES = f"nodes: {{minReadySeconds: 10, {SMALL}}}\nproxies: {{{SMALL}}}\npartitions: 8\napplyTimeout: 12m"
 CONTAINERD = f"""
 version = 2
 [plugins."io.containerd.grpc.v1.cri"]
@@ -91,6 +93,7 @@ def start_machine(site: Site, disk: Image) -> Guest:
     guest.run("systemctl restart containerd")
     for archive in build_images(workspace.programs.tako(), workspace.folder / "images"):
         guest.run("ctr --namespace k8s.io images import -", archive.read_bytes())
+    guest.run(f"ctr --namespace k8s.io images tag {IMAGE}:0.2.0 {IMAGE}:next")
     guest.write("/usr/local/bin/kubelet", TOOLS / "kubelet")
     guest.write("/root/ca.pem", api.tls / "ca.pem")
     guest.write("/root/kubeconfig", api.write_kubeconfig("guest-kubeconfig", "/root/ca.pem"))
@@ -108,13 +111,15 @@ def run(site: Site, disk: Image) -> None:
     say("kubelet and containerd are ready")
     try:
         volumes.provide(site.api, lambda path: guest.run(f"mkdir -p {path}"))
-        use_chart(site)
+        Services(site.api)
+        install(site)
+        change(site)
     finally:
         site.workspace.write("kubelet.log", guest.attempt("journalctl -u kubelet -u containerd -n 2000")[1])
         site.attempt("for pod in $(kubectl get pods -o name); do kubectl logs $pod; done")
 
 
-def use_chart(site: Site) -> None:
+def install(site: Site) -> None:
     site.make_secrets()
     site.run(site.install_commands(VALUES).replace("--wait", "--wait --timeout 15m"))
     say("the chart is installed")
@@ -124,9 +129,21 @@ def use_chart(site: Site) -> None:
     site.run(f"{curl}/sql/shop -d 'CREATE TABLE t AS SELECT 42 AS n'")
     expect("run without" in site.run("kubectl logs tako-node-0"), False, "a warning that SQL is not confined")
     say("values and SQL are served")
-    site.run(manual(PAGE, "helm upgrade").strip() + " --set settings.history=7d")
+
+
+def change(site: Site) -> None:
+    clients, upgrade = Clients(site), manual(PAGE, "helm upgrade").strip()
+    status = manual(PAGE, "kubectl exec").splitlines()[-1] + " --output json"
+    for count in (3, 5, 3):
+        site.run(f"{upgrade} --set image.tag=next --set settings.history=7d --set nodes.count={count}")
+        expect(len(json.loads(site.run(status))["nodes"]), count, "the nodes of the cluster")
+        clients.demand_no_failure(f"the upgrade to {count} nodes")
+        say(f"the next image runs on {count} nodes; no request has failed in {len(clients.written)} rounds")
+    images = site.run("kubectl get statefulsets -o jsonpath='{..updatedReplicas} {..image}'").split()
+    expect(images, ["2", "3", f"{IMAGE}:next", f"{IMAGE}:next"], "the updated pods")
     site.run(manual(PAGE, "kubectl delete persistentvolumeclaim"))
     ready = "kubectl wait --for condition=Ready pod/tako-node-1 --timeout 10s"
     wait("the node with an empty volume", lambda: not site.attempt(ready)[0], SECONDS_MAX, every=5)
-    expect("42" in site.run(f"{curl}/sql/shop -d 'SELECT n FROM t'"), True, "the row")
-    say("settings were changed, and a node has returned with an empty volume")
+    clients.stop()
+    clients.check_ledger()
+    say(f"a node has returned with an empty volume, and all {len(clients.written)} rounds are stored")
