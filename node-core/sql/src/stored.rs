@@ -14,6 +14,7 @@ mod file_note;
 mod head;
 mod image;
 mod images;
+mod pace;
 pub(crate) mod parts;
 pub(crate) mod points;
 pub(crate) mod runs;

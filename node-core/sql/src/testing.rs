@@ -41,16 +41,26 @@ impl Clock for Ahead {
 }
 
 pub(crate) async fn start_node(folder: &std::path::Path, clock: Arc<Ahead>) -> Arc<Node> {
+    start_node_with(folder, clock, "", None).await
+}
+
+/// The same, with more lines of the configuration, and perhaps another store than a folder.
+pub(crate) async fn start_node_with(
+    folder: &std::path::Path,
+    clock: Arc<Ahead>,
+    settings: &str,
+    store: Option<tako_snapshot::Store>,
+) -> Arc<Node> {
     let file = folder.join("config.yaml");
     let text = "partitions: 4\nrequest_deadline: 30s\nactive_deployment: d\n\
                 deployments: {d: {hash: {buckets_per_key: 1}, buckets: {b1: {n1: [localhost, 4701]}}}}";
-    std::fs::write(&file, text).expect("written");
+    std::fs::write(&file, format!("{settings}{text}")).expect("written");
     let options = NodeOptions {
         claim: None,
         id: NodeId::new("n1"),
         var: folder.to_owned(),
         source: ConfigSource::File(file),
-        store: None,
+        store,
         accept_loss: false,
         clock,
         seed: 1,

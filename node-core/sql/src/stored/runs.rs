@@ -20,6 +20,7 @@ use tako_sqlite::{Packed, in_tree_order, is_inner, is_patch, overlay};
 use super::{
     head::{is_worn, pack},
     image::{Image, unpack_page},
+    pace::wait_for_room,
     parts,
 };
 use crate::{
@@ -258,6 +259,9 @@ pub(crate) async fn write_run(
     let (part, bytes, is_index) = if image.is_near() && bytes <= sizes.part_bytes.min(longest) {
         let pages = renewed(image.pages.into_iter().collect(), image.page_bytes).await?;
         let bytes = pages.iter().map(|(_, page)| page.len()).sum();
+        if sizes.leaf_bytes < bytes {
+            wait_for_room(client, id).await;
+        }
         (parts::write_pages(client, id, pages).await?, bytes, false)
     } else {
         complete(client, id, &mut image, older).await?;
@@ -281,6 +285,7 @@ async fn write_long(
     let leaf_pages = (sizes.leaf_bytes / image.page_bytes.max(1)).max(1);
     let chunks: Vec<Vec<u32>> = order.chunks(leaf_pages).map(<[u32]>::to_vec).collect();
     let write = async |numbers: Vec<u32>| {
+        wait_for_room(client, id).await;
         let pages = renewed(image.packed(&numbers).await?, image.page_bytes).await?;
         // Pages that nobody has written are in no part.
         let numbers = pages.iter().map(|(number, _)| *number).collect();
