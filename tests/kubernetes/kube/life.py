@@ -1,6 +1,7 @@
 """The run `life`: a cluster is installed by the manual, changed under load by helm alone, and hurt."""
 
 import json
+import re
 import signal
 import time
 from pathlib import Path
@@ -30,6 +31,7 @@ class Life:
         self.refuse_wrong_values()
         self.refuse_wrong_stores()
         self.install()
+        self.scrape()
         clients = Clients(self.site)
         for change in (self.change_settings, self.refuse_wrong_changes, self.upgrade, self.grow, self.shrink):
             change()
@@ -122,6 +124,21 @@ class Life:
         wait("the evicted pod to stop", lambda: not self.kubelet.pod("tako/tako-node-0").was_ready, WAIT_SECONDS)
         self.wait_until_ready(3)
         say("the manual leads to a first value; only one node at a time is evicted")
+
+    def scrape(self) -> None:
+        """Asks each pod for its metrics, with the port, name and credentials that the PodMonitor gives Prometheus."""
+        render = f"helm template tako {CHART} -f values.yaml --set prometheus.enabled=true -s templates/prometheus.yaml"
+        monitor = self.site.run(render).split("---")[1]
+        endpoints = dict(re.findall(r"- port: (\w+)(.*?)(?=- port:|\Z)", monitor, re.DOTALL))
+        for pod in self.pods("node") + self.pods("proxy") + self.pods("coordinator"):
+            (port,) = [it for it in pod["spec"]["containers"][0]["ports"] if it["name"] in endpoints]
+            settings = endpoints[port["name"]]
+            name = re.search(r"serverName: (.*)", settings)[1] + f":{port['containerPort']}"
+            command = f"curl -sSf --cacert tls/ca.pem --resolve {name}:{pod['status']['podIP']} https://{name}/metrics"
+            command += ' --oauth2-bearer "$(cat operator.token)"' * ("authorization:" in settings)
+            command += " --cert tls/cert.pem --key tls/key.pem" * ("keySecret:" in settings)
+            expect("\ntako_epoch 1" in self.site.run(command), True, f"the metrics of {pod['metadata']['name']}")
+        say("the settings of the PodMonitor reach the metrics of all pods")
 
     def uids(self) -> set[str]:
         return {it["metadata"]["uid"] for role in ("node", "proxy", "coordinator") for it in self.pods(role)}
