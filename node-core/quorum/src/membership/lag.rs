@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use super::Membership;
 
 /// The last gossip of one node.
-struct Report<'a> {
-    node: &'a NodeId,
+struct Report {
+    node: NodeId,
     /// A time at which the node had no newer version.
     at: Option<Instant>,
     newest: Vec<(PartitionId, Version)>,
@@ -34,7 +34,7 @@ impl Lags {
     /// The lags that follow these ones. `gets_writes` is false for a node that is no replica of a partition.
     fn after(
         &self,
-        reports: &[Report<'_>],
+        reports: &[Report],
         gets_writes: impl Fn(&NodeId, PartitionId) -> bool,
     ) -> Self {
         let mut best: HashMap<PartitionId, Version> = HashMap::new();
@@ -47,13 +47,13 @@ impl Lags {
             for &(p, has) in
                 newest.iter().filter(|(p, has)| *has < best[p] && gets_writes(node, *p))
             {
-                let key = ((*node).clone(), p);
+                let key = (node.clone(), p);
                 let before = self.owed.get(&key).filter(|(version, _)| has < *version);
                 let (version, since) = before.copied().unwrap_or((best[&p], now));
                 lag = lag.max(at.map_or(Duration::ZERO, |at| at.saturating_duration_since(since)));
                 next.owed.insert(key, (version, since));
             }
-            next.of_nodes.insert((*node).clone(), lag);
+            next.of_nodes.insert(node.clone(), lag);
         }
         next
     }
@@ -64,15 +64,17 @@ impl Membership {
     pub(super) fn measure_lags(&self, current: &Published, own: &GossipState, own_at: Instant) {
         let peers = self.peers.lock();
         let others = peers.iter().filter(|(node, _)| current.node(node).is_some());
-        let mut reports: Vec<Report<'_>> = others
+        let mut reports: Vec<Report> = others
             .map(|(node, peer)| Report {
-                node,
+                node: node.clone(),
                 at: if peer.is_live() { peer.gossiped } else { Some(Instant::now()) },
                 newest: peer.partitions.values().map(|it| (it.partition, it.newest)).collect(),
             })
             .collect();
+        // Every answer to a request takes this lock.
+        drop(peers);
         let newest = own.partitions.iter().map(|it| (it.partition, it.newest)).collect();
-        reports.push(Report { node: &own.node, at: Some(own_at), newest });
+        reports.push(Report { node: own.node.clone(), at: Some(own_at), newest });
         let mut lags = self.lags.lock();
         *lags = lags
             .after(&reports, |node, p| current.has(p) && current.placement(p).takes_writes(node));
@@ -93,8 +95,8 @@ mod tests {
     /// Runs a round each second, with the newest versions of n1 and n2. `None` repeats the last report of n2.
     async fn lags_of_n2(rounds: &[(u64, Option<u64>)], is_replica: bool) -> Vec<u64> {
         let (n1, n2) = (NodeId::new("n1"), NodeId::new("n2"));
-        let report = |node, (at, micros)| Report {
-            node,
+        let report = |node: &NodeId, (at, micros)| Report {
+            node: node.clone(),
             at: Some(at),
             newest: vec![(PartitionId(0), Version { micros, origin: 1 })],
         };

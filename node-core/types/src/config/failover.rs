@@ -1,4 +1,4 @@
-//! The setting `failover`, and what a published configuration keeps for the next master.
+//! The setting `failover`, and the state that is published for the next master.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ const AFTER_MIN: Duration = Duration::from_secs(5);
 /// The first generation of clusters in which it is on by default.
 const GENERATION: u8 = 2;
 
-/// What a coordinator must know to continue the work of another one.
+/// The master's state that a standby needs to continue its work.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Succession {
     /// The master that the operator's file names, if another one has taken over by itself.

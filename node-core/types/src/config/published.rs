@@ -104,7 +104,7 @@ pub struct Published {
     pub migration: Option<Migration>,
     /// The cluster that it belongs to; `None` if its source does not know or tell that.
     pub cluster: Option<Lineage>,
-    /// What the next master must know.
+    /// The state for the next master.
     pub succession: Succession,
     canonical: Arc<str>,
     /// The keys that are published beside `canonical`.
