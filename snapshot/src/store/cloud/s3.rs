@@ -20,16 +20,17 @@ pub(super) fn client(
 
 /// True if the client must ask this machine's role for credentials, because it has no others.
 fn asks_role(settings: &StoreSettings, environment: &[(String, String)]) -> bool {
-    const GIVEN: [&str; 5] = [
-        "AWS_ACCESS_KEY_ID",
-        "AWS_WEB_IDENTITY_TOKEN_FILE",
-        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-        "AWS_SKIP_SIGNATURE",
+    /// The client ignores a variable without the others of its group.
+    const GROUPS: [&[&str]; 5] = [
+        &["AWS_ACCESS_KEY_ID"],
+        &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+        &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+        &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+        &["AWS_SKIP_SIGNATURE"],
     ];
-    let is_given =
-        |(name, _): &(String, String)| GIVEN.iter().any(|given| name.eq_ignore_ascii_case(given));
-    settings.access_key_id.is_none() && !environment.iter().any(is_given)
+    let is_set =
+        |wanted: &&str| environment.iter().any(|(name, _)| name.eq_ignore_ascii_case(wanted));
+    settings.access_key_id.is_none() && !GROUPS.iter().any(|group| group.iter().all(is_set))
 }
 
 /// Configures the client. The configuration has priority, then the environment, then defaults.
@@ -140,7 +141,13 @@ mod tests {
         assert!(asks_role(&bare, &set("AWS_REGION", "x")));
         assert!(asks_role(&bare, &set("AWS_ACCESS_KEY_ID", " ")));
         assert!(!asks_role(&bare, &set("AWS_ACCESS_KEY_ID", "k")));
-        assert!(!asks_role(&bare, &set("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://x")));
+        for pair in [
+            ["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+            ["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+        ] {
+            assert!(!asks_role(&bare, &tidy(pair.map(|name| (name, "x")))));
+            assert!(pair.iter().all(|half| asks_role(&bare, &set(half, "x"))));
+        }
         let own = StoreSettings { access_key_id: Some("k".to_owned()), ..bare };
         assert!(!asks_role(&own, &[]));
     }
