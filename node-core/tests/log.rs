@@ -16,7 +16,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::common::{
-    Cluster, get, key,
+    Cluster,
+    alone::record,
+    get, key,
     logged::{HOUR, INTERVAL, MINUTE, THREE, config, config_of_one},
     moving::{Move, deployments, document},
     put, tombstone,
@@ -91,6 +93,24 @@ async fn a_step_that_is_cut_short_keeps_the_flushed_value_of_a_key_that_it_leave
     drop(first);
     cluster.rebuild().await;
     assert_eq!(cluster.value("k0").await, "flushed");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn full_steps_also_shorten_the_tail_of_a_replica_that_has_a_record_more() {
+    let cluster = Cluster::logging(&config(1, "")).await;
+    let [first, other] = [0, 1].map(|at| cluster.node(cluster.in_line()[at]));
+    let engine = other.replica.engine();
+    let missed = record("missed", engine.clock().now_micros(), b"x");
+    engine.put(P, missed, Intent::Write).await.expect("written");
+    cluster.faults.refuse_all();
+    for n in 0..80 {
+        set(&cluster, &format!("large{n}"), &"x".repeat(400_000)).await;
+    }
+    cluster.faults.clear();
+    first.snapshotter.step_here(P).await.expect("a step");
+    let left = [first, other].map(|node| node.replica.engine().partition_status(P).uncovered);
+    assert!(0 < left[0] && left[1] <= left[0], "{left:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,7 +224,7 @@ async fn a_flush_takes_the_head_of_a_segment_only_with_its_parts() {
     for has_part in [false, true] {
         let mut cluster = Cluster::logging(&config(1, "")).await;
         let micros = cluster.serving("n1").clock().now_micros();
-        let parts = vec![SegmentPart { id: 5, bytes: 1, micros, is_index: false }];
+        let parts = vec![SegmentPart { id: 5, bytes: 1, micros, is_index: false, shard: None }];
         let key = StoredKey::new(NAMESPACE_SEGMENTS, b"shop").expect("a key");
         let head =
             value_at(&key, micros, &SegmentHead { parts, ..SegmentHead::default() }.encode());

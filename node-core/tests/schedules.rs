@@ -180,7 +180,7 @@ async fn the_head_of_a_segment_waits_for_a_step_that_has_its_parts_and_theirs() 
     let now = engine.clock().now_micros();
     let version = record("k", now, b"").version();
     let fields = RecordHead { version, kind: Kind::Value, expires_at_micros: 0, flags: 0 };
-    let part = SegmentPart { id: 5, bytes: 1, micros: now, is_index: true };
+    let part = SegmentPart { id: 5, bytes: 1, micros: now, is_index: true, shard: None };
     let head = SegmentHead { parts: vec![part], ..SegmentHead::default() };
     let head_key = StoredKey::new(NAMESPACE_SEGMENTS, b"shop").expect("a key");
     put(&engine, "before", 5).await;
@@ -228,12 +228,18 @@ async fn a_head_waits_for_a_step_that_has_its_list_of_points_and_their_parts() {
     let version = record("k", now, b"").version();
     let fields = |flags| RecordHead { version, kind: Kind::Value, expires_at_micros: 0, flags };
     let naming = |id, level| {
-        let point =
-            SegmentPoint { id, level, cause: Cause::Commit, since_micros: 0, until_micros: now };
+        let point = SegmentPoint {
+            id,
+            level,
+            cause: Cause::Commit,
+            since_micros: 0,
+            until_micros: now,
+            bytes: 0,
+        };
         let history = SegmentHistory { points: vec![point], ..SegmentHistory::default() };
         SegmentHead { history: Some(history.into()), ..SegmentHead::default() }
     };
-    let run = SegmentPart { id: 3, bytes: 1, micros: now, is_index: false };
+    let run = SegmentPart { id: 3, bytes: 1, micros: now, is_index: false, shard: None };
     let part = |number| StoredKey::of_part(b"shop", number);
     let records = [
         (StoredKey::new(NAMESPACE_SEGMENTS, b"shop").expect("a key"), 0, naming(1, 1), 1),
@@ -266,8 +272,14 @@ async fn the_parts_of_a_failed_commit_do_not_wait_for_those_that_a_majority_lack
     let now = engine.clock().now_micros();
     let version = record("k", now, b"").version();
     // Nobody has the parts 8 and 9: they were deleted, and their tombstones purged.
-    let point =
-        SegmentPoint { id: 8, level: 0, cause: Cause::Commit, since_micros: 0, until_micros: now };
+    let point = SegmentPoint {
+        id: 8,
+        level: 0,
+        cause: Cause::Commit,
+        since_micros: 0,
+        until_micros: now,
+        bytes: 0,
+    };
     let history = SegmentHistory { points: vec![point], ..SegmentHistory::default() };
     let list = SegmentHead { history: Some(history.into()), ..SegmentHead::default() };
     let index = SegmentIndex { parts: vec![(9, vec![1])], ..SegmentIndex::default() };

@@ -32,13 +32,14 @@ fn part_key(id: u64) -> StoredKey {
 
 /// A head that tests know by its number of pages. Runs from 100 on are indexes. All are older than any rule of age.
 fn content(page_count: u32, runs: &[u64]) -> SegmentHead {
-    let run = |id: &u64| SegmentPart { id: *id, bytes: 1, micros: 1, is_index: 100 <= *id };
+    let run =
+        |id: &u64| SegmentPart { id: *id, bytes: 1, micros: 1, is_index: 100 <= *id, shard: None };
     SegmentHead { page_count, parts: runs.iter().map(run).collect(), ..SegmentHead::default() }
 }
 
 /// An entry of a history, for the times from `since` to `until`.
 fn entry(id: u64, level: u8, since_micros: u64, until_micros: u64) -> SegmentPoint {
-    SegmentPoint { id, level, cause: Cause::Commit, since_micros, until_micros }
+    SegmentPoint { id, level, cause: Cause::Commit, since_micros, until_micros, bytes: 0 }
 }
 
 fn with_points(head: SegmentHead, points: &[SegmentPoint]) -> SegmentHead {

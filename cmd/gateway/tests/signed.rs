@@ -263,3 +263,41 @@ async fn a_forgotten_client_does_not_bring_a_deleted_database_back() {
     }
     assert_eq!(host.sql(&host.token(&json!({})), "shop1", create).await.status, 200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_history_above_its_quota_stops_every_kind_of_write_but_no_read() {
+    const REFUSAL: &str = "the history of the database takes";
+    let host = Host::new().await;
+    let token = &host.token(&json!({"history_quota_bytes": 200_000}));
+    let ask = async |method, query| {
+        host.place.ask(method, &format!("/segments/shop1?{query}"), &bearer("root"), b"").await
+    };
+    assert_eq!(ask("GET", "history").await.json()["bytes"], 0);
+    // The next commit makes a point, however soon it comes.
+    assert_eq!(ask("POST", "mark=start").await.status, 200);
+    let write = "REPLACE INTO t (rowid, x) VALUES (1, randomblob(20000))";
+    let mut commits = 0;
+    while commits < 40 && host.sql(token, "shop1", write).await.status == 200 {
+        commits += 1;
+    }
+    assert!((5..40).contains(&commits), "{commits}");
+    let bytes = ask("GET", "history").await.json()["bytes"].as_u64().expect("a number");
+    assert!((200_000..commits * 40_000).contains(&bytes), "{bytes} after {commits} commits");
+
+    for sql in [write, "VACUUM"] {
+        host.sql(token, "shop1", sql).await.problem(413, REFUSAL);
+    }
+    let alone = host.stream(token, "shop1", &Value::Null, &[write]).await;
+    let begun = host.stream(token, "shop1", &Value::Null, &["BEGIN", write]).await.json();
+    let commit = host.stream(token, "shop1", &begun["baton"], &["COMMIT"]).await;
+    for answer in [alone, commit] {
+        assert!(answer.text().contains(REFUSAL), "{}", answer.text());
+    }
+    assert_eq!(
+        host.sql(token, "shop1", "SELECT count(*) FROM t").await.json()["rows"],
+        json!([[1]])
+    );
+    let tokens = ["root", token, "root", token];
+    let mixed = futures::future::join_all(tokens.map(|it| host.sql(it, "shop1", write))).await;
+    assert!(mixed.iter().map(|answer| answer.status).eq([200, 413, 200, 413]));
+}

@@ -32,8 +32,8 @@ pub use message::{
 };
 pub use record::{Marks, Prefix, Record, RecordHead, merge, merge_encoded, stamp};
 pub use segment::{
-    Cause, DroppedPart, PromotedFile, SEGMENT_INDEX_FLAG, SEGMENT_POINT_FLAG, SegmentFile,
-    SegmentHead, SegmentHistory, SegmentIndex, SegmentPart, SegmentPoint,
+    Cause, DroppedPart, PageRange, PromotedFile, SEGMENT_INDEX_FLAG, SEGMENT_POINT_FLAG,
+    SegmentFile, SegmentHead, SegmentHistory, SegmentIndex, SegmentPart, SegmentPoint,
 };
 pub use siblings::{Seen, Sibling, Siblings, StoreOrder};
 

@@ -63,6 +63,31 @@ pub struct SegmentPart {
     pub micros: u64,
     /// True if it is a [`SegmentIndex`].
     pub is_index: bool,
+    /// Present for a shard: an index whose pages all lie in this range.
+    pub shard: Option<PageRange>,
+}
+
+/// Numbers of pages that follow each other. The first page of a database is number 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PageRange {
+    /// The lowest number.
+    pub first: u32,
+    /// The highest number.
+    pub last: u32,
+}
+
+impl PageRange {
+    /// The range of one page.
+    #[must_use]
+    pub fn of(number: u32) -> Self {
+        Self { first: number, last: number }
+    }
+
+    /// True if both have a page in common.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
 }
 
 /// A part that is no longer in force.
@@ -138,6 +163,8 @@ impl SegmentHead {
         // Earlier releases refuse a head with one commit too many.
         let mut commits = column(|writer| writer.1);
         commits.extend(self.is_closed_to_earlier_releases().then_some(0));
+        let has_shards = self.parts.iter().any(|part| part.shard.is_some());
+        let ranged = if has_shards { &self.parts[..] } else { &[] };
         let args = SegmentTableArgs {
             life: self.life,
             page_bytes: self.page_bytes,
@@ -157,6 +184,12 @@ impl SegmentHead {
             dropped_is_index: some_column(&mut builder, &self.dropped, |part| part.is_index),
             file: self.file.as_ref().map(|file| file.write(&mut builder)),
             history: self.history.as_ref().map(|history| history.write(&mut builder)),
+            part_first_pages: some_column(&mut builder, ranged, |part| {
+                part.shard.map_or(0, |it| it.first)
+            }),
+            part_last_pages: some_column(&mut builder, ranged, |part| {
+                part.shard.map_or(0, |it| it.last)
+            }),
         };
         let root = SegmentTable::create(&mut builder, &args);
         builder.finish(root, None);
@@ -194,8 +227,17 @@ impl SegmentHead {
             return Err(WireError::Field { field: "parts" });
         }
         let are_indexes = all(table.part_is_index()).chain(std::iter::repeat(false));
-        let parts = all(ids).zip(all(bytes)).zip(all(micros)).zip(are_indexes);
-        let part = |(((id, bytes), micros), is_index)| SegmentPart { id, bytes, micros, is_index };
+        let shards = all(table.part_first_pages()).zip(all(table.part_last_pages()));
+        let shards = shards.map(|(first, last)| (0 < first).then_some(PageRange { first, last }));
+        let kinds = are_indexes.zip(shards.chain(std::iter::repeat(None)));
+        let parts = all(ids).zip(all(bytes)).zip(all(micros)).zip(kinds);
+        let part = |(((id, bytes), micros), (is_index, shard))| SegmentPart {
+            id,
+            bytes,
+            micros,
+            is_index,
+            shard,
+        };
         let (dropped, since) = (table.dropped(), table.dropped_micros());
         if PARTS_MAX < length(dropped) || length(dropped) != length(since) {
             return Err(WireError::Field { field: "dropped" });
@@ -309,8 +351,8 @@ mod tests {
             writers: vec![(1, 20), (2, 9)],
             pages: vec![(1, Bytes::from_static(b"one")), (3, Bytes::from_static(b"three"))],
             parts: vec![
-                SegmentPart { id: 5, bytes: 10, micros: 100, is_index: false },
-                SegmentPart { id: 6, bytes: 20, micros: 50, is_index: true },
+                SegmentPart { id: 5, bytes: 10, micros: 100, is_index: false, shard: None },
+                SegmentPart { id: 6, bytes: 20, micros: 50, is_index: true, shard: None },
             ],
             dropped: vec![DroppedPart { id: 4, micros: 99, is_index: true }],
             is_provisioned: true,
@@ -326,6 +368,7 @@ mod tests {
             cause: Cause::Upload,
             since_micros: 20 + id,
             until_micros: 30 + id,
+            bytes: 0,
         };
         let history = SegmentHistory {
             since_micros: 40,
@@ -333,6 +376,7 @@ mod tests {
             horizon_micros: 10,
             points: (0..count).map(point).collect(),
             marks: vec![("before".into(), 25)],
+            dropped_bytes: 0,
         };
         SegmentHead { history: Some(history.into()), ..head() }
     }
@@ -346,6 +390,16 @@ mod tests {
             let table = flatbuffers::root::<SegmentTable<'_>>(&bytes).expect("a table");
             assert_eq!(table.writers().len() != table.commits().len(), 0 < count);
         }
+    }
+
+    #[test]
+    fn a_head_keeps_its_shards_and_the_size_of_its_history() {
+        let mut head = head_with_points(2);
+        head.parts[1].shard = Some(PageRange { first: 1, last: 16_384 });
+        let history = head.history.as_mut().expect("a history");
+        (history.points[1].bytes, history.dropped_bytes) = (18, 19);
+        golden::check("segment_shards.hex", &head.encode());
+        assert_eq!(SegmentHead::decode(&head.encode()).expect("a head"), head);
     }
 
     fn head_of_a_file(holds_pages: bool) -> SegmentHead {

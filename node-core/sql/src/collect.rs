@@ -128,14 +128,20 @@ impl Collector {
         };
         let mut all = Vec::new();
         for head in oldest.iter().map(|(_, head)| head).chain([head]) {
-            all.extend(head.parts.iter().map(|part| (part.id, part.is_index)));
-            all.extend(head.dropped.iter().map(|part| (part.id, part.is_index)));
+            all.extend(head.parts.iter().map(|part| (part.id, part.is_index, true)));
+            all.extend(head.dropped.iter().map(|part| (part.id, part.is_index, false)));
         }
         let mut parts = HashSet::new();
-        for (part, is_index) in all {
+        for (part, is_index, is_in_force) in all {
             parts.insert(part);
-            if is_index && let Some(index) = parts::read_index(client, id, part).await? {
-                parts.extend(index.parts.iter().map(|(part, _)| *part));
+            if !is_index {
+                continue;
+            }
+            match parts::read_index(client, id, part).await? {
+                Some(index) => parts.extend(index.parts.iter().map(|(part, _)| *part)),
+                // It was replaced and deleted meanwhile, and a newer index may have taken over its leaves.
+                None if is_in_force => return Ok(true),
+                None => {}
             }
         }
         let young_micros = oldest.map(|(point, _)| {

@@ -62,6 +62,10 @@ use crate::{
 const WAITING_MAX: usize = 1_024;
 /// Most commits that a node has under way in one partition, so that all nodes stay below `PROMISES_MAX`.
 const COMMITS_MAX: usize = 96;
+/// Time after the last script until the task of a segment ends, unless it has work left.
+const IDLE: Duration = Duration::from_secs(10);
+/// With more tasks, they end sooner. Otherwise their memory would grow with the rate at which segments are written.
+const IDLE_WRITERS_MAX: usize = 1_024;
 /// Pause before the next try to find out if a commit is in.
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
@@ -163,7 +167,7 @@ impl Writers {
             job.expected = expected.clone();
             let span = child(Internal, "sql commit");
             job.trace = span.as_ref().map(Active::context);
-            self.enqueue(client, id, Waiter::Script(job))?;
+            self.enqueue(client, id, Waiter::Script(job.into()))?;
             within(span, sender.answer()).await
         })
         .await
@@ -206,7 +210,8 @@ impl Writers {
         let (mut base, mut upkeep) = (None, Upkeep::default());
         let tidier = Tidier { resources: &self.resources, client: &client, id: &id };
         loop {
-            let wait = tidier.patience(base.as_ref(), &upkeep);
+            let idle = if self.tasks.lock().len() <= IDLE_WRITERS_MAX { IDLE } else { IN_A_ROW };
+            let wait = tidier.patience(base.as_ref(), &upkeep, idle);
             let received = tokio::select! {
                 biased;
                 ended = upkeep.ended() => {

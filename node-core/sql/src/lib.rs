@@ -56,7 +56,7 @@ mod update;
 
 pub use tako_sqlite::{
     Argument, Bounds, Format, Moment, Script, ScriptError, SqlValue, Statement, StatementResult,
-    Value, statements_of,
+    VACUUM_MILLIS, Value, is_vacuum, statements_of,
 };
 
 pub use self::{

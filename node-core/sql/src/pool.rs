@@ -6,7 +6,7 @@
 //! - the *view* is opened anew for each version that this node reads and did not write.
 //!
 //! A process gets all pages of a short database when it opens it. Those of a long one it asks for while scripts
-//! run. An open transaction has a process of its own (`pool/private.rs`).
+//! run, and keeps for the next version if they have not changed. An open transaction has a process of its own (`pool/private.rs`).
 //!
 //! Invariant: a process that a request left in the middle of a script is killed, and never used again.
 
@@ -41,7 +41,7 @@ pub(crate) use self::{
 };
 use crate::{
     base::{RowSender, SegmentError, SegmentId, off_the_runtime},
-    stored::{Image, WHOLE_BYTES_MAX},
+    stored::{ContentId, Image, WHOLE_BYTES_MAX},
 };
 
 /// Time after a script's limit until its process is killed.
@@ -56,8 +56,10 @@ const BATCH_MILLIS: u64 = 2_000;
 const WHOLE_FILE_BYTES_MAX: u64 = 2 << 20;
 /// Longest text, blob or row in a database.
 const VALUE_BYTES_MAX: i32 = 8 << 20;
-/// Most bytes of the pages that a script changes. A session of a long database also ends when its commits have
-/// changed so many, because they stay in the memory of the process.
+/// A session of a long database is opened again when its commits have changed so many bytes of pages, because they
+/// stay in the memory of the process until then.
+const KEPT_BYTES_MAX: u64 = 16 << 20;
+/// Most bytes of the pages that a script changes.
 const CHANGED_BYTES_MAX: u64 = 64 << 20;
 const LIMITS: Limits = Limits {
     database_bytes: SEGMENT_BYTES_MAX,
@@ -103,6 +105,21 @@ pub(crate) struct Pool {
 #[derive(Default)]
 struct Slot(Option<Worker>);
 
+impl Slot {
+    fn writer(&mut self, id: &SegmentId) -> Option<&mut Session> {
+        self.0.as_mut()?.sessions.get_mut(&SessionKey::new(id, Purpose::Write))
+    }
+
+    async fn close(&mut self, id: &SegmentId) {
+        let Some(mut worker) = self.0.take() else { return };
+        if worker.close(&SessionKey::new(id, Purpose::Write)).await.is_ok()
+            && worker.flush().await.is_ok()
+        {
+            self.0 = Some(worker);
+        }
+    }
+}
+
 /// A kind of work. Each kind has processes of its own, so that it delays no other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
@@ -127,6 +144,21 @@ pub(crate) struct Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.slot.0.take_if(|worker| worker.is_retired());
+    }
+}
+
+/// A process that has run a long script, and that others may use while its changes are stored.
+pub(crate) struct UsedProcess(Arc<Mutex<Slot>>);
+
+impl UsedProcess {
+    /// Keeps the writer's session of a long database for the next script, if its commit has stored this content. If the
+    /// process is busy, the session stays without a content, so nobody uses it.
+    pub(crate) async fn keep_large(self, id: &SegmentId, content: Option<ContentId>) {
+        let Ok(mut slot) = self.0.try_lock() else { return };
+        match slot.writer(id).filter(|session| session.reader.is_some() && content.is_some()) {
+            Some(session) => session.content = content,
+            None => slot.close(id).await,
+        }
     }
 }
 
@@ -382,7 +414,7 @@ impl Lease {
         if !ran.changes.is_empty()
             && let Some(session) = self.writer(id)
         {
-            session.version = None;
+            (session.version, session.content) = (None, None);
             let before = session.held_bytes();
             match session.reader {
                 Some(_) => session.changed.extend(ran.changes.keys()),
@@ -428,17 +460,29 @@ impl Lease {
     }
 
     /// Notes that the writer's session has the content of this version. Ends the session if its commit failed
-    /// (`None`), or if too many pages of a long database have changed.
+    /// (`None`).
     pub(crate) async fn settle(&mut self, id: &SegmentId, version: Option<Version>) {
         let is_kept = self.writer(id).is_some_and(|session| {
-            session.version = version;
+            session.version = version.filter(|_| session.changed_bytes() <= KEPT_BYTES_MAX);
             // A database that was held whole may have grown too long for that.
             let is_short = session.reader.is_some() || session.bytes <= WHOLE_BYTES_MAX;
-            version.is_some() && session.changed_bytes() <= CHANGED_BYTES_MAX && is_short
+            version.is_some() && is_short
         });
         if !is_kept {
             self.close(id).await;
         }
+    }
+
+    /// Names the content of the writer's session, after its commit was settled.
+    pub(crate) fn note_stored(&mut self, id: &SegmentId, content: ContentId) {
+        if let Some(session) = self.writer(id) {
+            session.content = Some(content);
+        }
+    }
+
+    /// A handle by which the writer finds this process again after its commit.
+    pub(crate) fn process(&self) -> UsedProcess {
+        UsedProcess(OwnedMutexGuard::mutex(&self.slot).clone())
     }
 
     /// Notes that the version `new` has the same content as `old`. Ends the writer's session if it has another one.
@@ -449,18 +493,22 @@ impl Lease {
         new: Option<Version>,
     ) {
         let is_old = old.is_some() && self.version_of(id, Purpose::Write) == Some(old);
-        self.settle(id, new.filter(|_| is_old)).await;
+        let waits_for_opening =
+            self.writer(id).is_some_and(|it| it.version.is_none() && it.content.is_some());
+        if !waits_for_opening {
+            self.settle(id, new.filter(|_| is_old)).await;
+        }
     }
 
-    /// Ends the writer's session if it reads pages from parts, because these are about to be deleted.
-    pub(crate) async fn leave_parts(&mut self, id: &SegmentId) {
-        if self.writer(id).is_some_and(|session| session.reader.is_some()) {
-            self.close(id).await;
+    /// Has the writer's session opened again if it reads pages from parts, because these are about to be deleted.
+    pub(crate) fn leave_parts(&mut self, id: &SegmentId) {
+        if let Some(session) = self.writer(id).filter(|session| session.reader.is_some()) {
+            session.version = None;
         }
     }
 
     fn writer(&mut self, id: &SegmentId) -> Option<&mut Session> {
-        self.slot.0.as_mut()?.sessions.get_mut(&SessionKey::new(id, Purpose::Write))
+        self.slot.writer(id)
     }
 
     fn version_of(&self, id: &SegmentId, purpose: Purpose) -> Option<Option<Version>> {
@@ -541,12 +589,7 @@ impl Lease {
 
     /// Ends the writer's session.
     pub(crate) async fn close(&mut self, id: &SegmentId) {
-        let Some(mut worker) = self.slot.0.take() else { return };
-        if worker.close(&SessionKey::new(id, Purpose::Write)).await.is_ok()
-            && worker.flush().await.is_ok()
-        {
-            self.slot.0 = Some(worker);
-        }
+        self.slot.close(id).await;
     }
 }
 

@@ -8,6 +8,8 @@
 //! The question is asked after all scripts of the batch came. So each sees every commit that was answered before
 //! it began.
 
+mod long_scripts;
+
 use std::{collections::HashMap, hash::Hash, sync::Arc};
 
 use parking_lot::Mutex;
@@ -17,9 +19,10 @@ use tako_telemetry::{Active, Context, Kind::Internal, child, resumed, within};
 use tako_types::Version;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::timeout_at,
+    time::{Instant, timeout_at},
 };
 
+use self::long_scripts::LongScripts;
 use crate::{
     base::{Answer, Rows, SegmentError, SegmentId},
     pool::{Lane, Lease, TimeLimit},
@@ -54,11 +57,12 @@ pub(crate) struct Reads {
     resources: Arc<Resources>,
     /// Scripts that wait to read a segment together.
     waiting: Mutex<HashMap<ReadSource, Vec<ReadJob>>>,
+    long: LongScripts,
 }
 
 impl Reads {
     pub(crate) fn new(resources: Arc<Resources>) -> Self {
-        Self { resources, waiting: Mutex::default() }
+        Self { resources, waiting: Mutex::default(), long: LongScripts::default() }
     }
 
     /// Runs a script that only reads.
@@ -86,10 +90,14 @@ impl Reads {
         let source = ReadSource { id: id.clone(), at: script.at.clone() };
         let span = child(Internal, "sql read");
         let trace = span.as_ref().map(Active::context);
-        let is_first = {
+        let job = ReadJob { script, limit, trace, answer };
+        let is_first = if self.long.take(id, &job.script) {
+            tokio::spawn(self.clone().read_alone(client.clone(), id.clone(), job));
+            false
+        } else {
             let mut reads = self.waiting.lock();
             let waiting = reads.entry(source.clone()).or_default();
-            waiting.push(ReadJob { script, limit, trace, answer });
+            waiting.push(job);
             waiting.len() == 1
         };
         if is_first {
@@ -265,6 +273,7 @@ impl Reads {
                 rows = Rows::begin(rows) => drop(answer.send(rows.map(|rows| Answer { version, rows }))),
             }
         };
+        let (long, begun) = (&self.long, Instant::now());
         let read = async move {
             tokio::select! {
                 biased;
@@ -272,6 +281,7 @@ impl Reads {
                 () = sender.closed() => {}
                 read = lease.read(&id, version, &script, &sender) => {
                     drop(lease);
+                    long.note(&id, &script, begun.elapsed());
                     if let Err(error) = read {
                         let _ = sender.send(Err(limit.named_in(error))).await;
                     }

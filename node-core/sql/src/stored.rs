@@ -1,7 +1,7 @@
 //! Layer 1: the stored form of a segment, and how it is read.
 //!
 //! ```text
-//! head.rs ─► runs.rs ─► parts.rs        the pages; image.rs gathers those of one version
+//! head.rs ─► runs.rs ─► parts.rs        the pages; image.rs and stack.rs find those of one version
 //!         ─► points.rs                  earlier heads
 //!         ─► backing_file.rs            a file in a bucket that has the pages instead
 //! ```
@@ -14,11 +14,15 @@ mod file_note;
 mod head;
 mod image;
 mod images;
+mod open_run;
 mod pace;
+mod page_reader;
 pub(crate) mod parts;
 pub(crate) mod points;
+mod replicas;
 pub(crate) mod runs;
 mod sqlite_file;
+mod stack;
 
 pub use self::sqlite_file::SqliteFile;
 pub(crate) use self::{
@@ -26,6 +30,7 @@ pub(crate) use self::{
     deletion::{Deletion, ask_for_erasure, note_deletion},
     file_note::{content_of, file_after, has_promoted_file, hash_file, note_digest},
     head::{ContentId, StoredHead, apply, load, load_stored, pack, sign},
-    image::{Image, PageReader, WHOLE_BYTES_MAX},
+    image::{Image, WHOLE_BYTES_MAX},
     images::Images,
+    page_reader::{Fetched, PageReader},
 };

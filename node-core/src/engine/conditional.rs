@@ -147,6 +147,7 @@ impl Engine {
         base: Version,
         record: Record,
     ) -> Result<Accepted, EngineError> {
+        self.keep_pace(1).await;
         let partition = self.partition(p);
         let key = record.key();
         let mut asked_at: Option<u64> = None;

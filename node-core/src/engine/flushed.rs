@@ -92,6 +92,7 @@ impl Engine {
         let is_crowded = ROOM_PART * (self.options.uncovered_max as f64) < records as f64
             || ROOM_PART * (journal_bytes_max as f64) < bytes as f64
             || FILES_PART < self.journal.used_part();
+        self.throttle.mean_bytes.store(bytes / held.len().max(1) as u64, Ordering::Relaxed);
         self.is_crowded.store(is_crowded, Ordering::Relaxed);
     }
 }

@@ -24,6 +24,10 @@ const RECENT: Duration = Duration::from_secs(10);
 /// Writes do not wait below this share of the budgets. From one half on, steps run without a pause
 /// between them.
 const CALM_PART: f64 = 0.75;
+/// Large writes of SQL wait from this share on. That is earlier, so values and short commits keep their speed.
+const CROWDED_PART: f64 = 2.0 / 3.0;
+/// A partition with fewer bytes in the journal is not the cause of the crowding.
+const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 /// Number of writes between two counts of uncovered records.
 const COUNT_EVERY: u64 = 1 << 10;
 
@@ -32,6 +36,8 @@ const COUNT_EVERY: u64 = 1 << 10;
 pub(super) struct WriteThrottle {
     writes: AtomicU64,
     uncovered: AtomicU64,
+    /// The uncovered bytes of this node for each of its partitions.
+    pub(super) mean_bytes: AtomicU64,
     stepped_at: Mutex<Option<Instant>>,
 }
 
@@ -56,6 +62,19 @@ impl Engine {
     pub fn uncovered_part(&self) -> f64 {
         let uncovered = self.throttle.uncovered.load(Ordering::Relaxed) as f64;
         self.journal.used_part().max(uncovered / self.options.uncovered_max.max(1) as f64)
+    }
+
+    /// True if a partition with so many uncovered bytes needs a step at once. If others fill the journal, its steps
+    /// would only delay theirs, and cost requests.
+    pub(crate) fn needs_room_of(&self, uncovered_bytes: u64) -> bool {
+        let is_notable = self.throttle.mean_bytes.load(Ordering::Relaxed) / 4 <= uncovered_bytes;
+        self.options.uncovered_max / 2 < self.throttle.uncovered.load(Ordering::Relaxed)
+            || (is_notable && 0.5 < self.journal.used_part())
+    }
+
+    /// True if large writes should wait for a step of a partition that has so many uncovered bytes.
+    pub(crate) fn is_crowded_by(&self, uncovered_bytes: u64) -> bool {
+        BACKLOG_BYTES_MIN < uncovered_bytes && CROWDED_PART < self.journal.used_part()
     }
 
     /// Delays so many concurrent writes of clients according to the load, before they are checked.

@@ -97,6 +97,7 @@ impl Replica {
                 recovered: self.engine.is_recovered(p),
                 voting: self.engine.is_voting(p),
                 has_log: view.is_some_and(|view| view.meta.open_log().is_some()),
+                is_crowded: self.engine.is_crowded_by(status.uncovered_bytes),
                 coverage,
             });
         }

@@ -288,61 +288,68 @@ impl Snapshotter {
         let mut records = KeyMap::default();
         records.reserve(gathered.newest.len());
         let mut bytes = 0;
+        // Oldest entries first, so that a step without room for all of them still extends the
+        // coverage.
+        by_holder.values_mut().for_each(|keys| keys.sort_unstable_by_key(|(lsn, _)| *lsn));
+        let mut left: Vec<_> = by_holder.iter().map(|(node, keys)| (*node, &keys[..])).collect();
         // Starts with this node's own records, so that each step makes progress.
-        let mut holders: Vec<_> = by_holder.into_iter().collect();
-        holders.sort_by_key(|(node, _)| *node != me);
-        for (node, mut keys) in holders {
-            // Oldest entries first, so that a step without room for all of them still extends the
-            // coverage.
-            keys.sort_unstable_by_key(|(lsn, _)| *lsn);
-            let keys = keys.into_iter().map(|(_, key)| key).collect();
-            self.fetch_from(p, node, keys, &mut records, &mut bytes).await?;
-        }
-        // If two records have the same version, both were fetched and merged. Older versions are
-        // not needed.
-        Ok(records)
-    }
-
-    async fn fetch_from(
-        &self,
-        p: PartitionId,
-        node: &NodeId,
-        keys: Vec<StoredKey>,
-        records: &mut KeyMap<Record>,
-        bytes: &mut usize,
-    ) -> Result<(), StepError> {
-        let failed =
-            |missing: usize, reason: String| StepError::Fetch { partition: p, missing, reason };
-        let mut left = keys.as_slice();
-        while !left.is_empty() && *bytes < self.size.bytes_max() {
-            let batch = &left[..left.len().min(FETCH_KEYS)];
-            let request = Request::Fetch { partition: p, keys: batch.to_vec() };
-            let answer = self
-                .replica_client
-                .call(node, 2 * CALL_DEADLINE, request)
-                .await
-                .map_err(|error| failed(left.len(), format!("{node}: {}", error.message)))?;
-            let Response::Fetch { records: fetched, more } = answer else {
-                return Err(failed(left.len(), format!("{node} sent an unexpected response")));
-            };
-            // The records arrive in the requested order.
-            let in_order = fetched.iter().zip(batch).all(|(record, key)| record.key() == *key);
-            let whole = more || fetched.len() == batch.len();
-            if !in_order || !whole || fetched.is_empty() {
-                // Another node's step covered the missing records meanwhile.
-                let text = format!("{node} does not hold them any more");
-                return Err(failed(batch.len().saturating_sub(fetched.len()), text));
-            }
-            left = &left[fetched.len()..];
-            for (record, key) in fetched.into_iter().zip(batch) {
-                *bytes += record.bytes().len();
+        left.sort_by_key(|(node, _)| *node != me);
+        while bytes < self.size.bytes_max()
+            && let Some((node, keys)) = left.first_mut()
+        {
+            let fetched = self.fetch_from(p, node, keys).await?;
+            let done;
+            (done, *keys) = keys.split_at(fetched.len());
+            for (record, (_, key)) in fetched.into_iter().zip(done) {
+                bytes += record.bytes().len();
                 let merged = match records.remove(key) {
                     Some(held) => merge(held, record),
                     None => record,
                 };
                 records.insert(key.clone(), merged);
             }
+            // Goes on with the oldest record of any replica. Journals differ a little in their order, so a full step
+            // ends earlier in some. If those waited for this node's tail, all they get meanwhile would be stored again.
+            left.retain(|(_, keys)| !keys.is_empty());
+            left.sort_by_key(|(_, keys)| {
+                gathered.newest.get(&keys[0].1).map(|(version, _)| *version)
+            });
         }
-        Ok(())
+        // If two records have the same version, both were fetched and merged. Older versions are
+        // not needed.
+        Ok(records)
+    }
+
+    /// Fetches the records of the first keys, at least one.
+    async fn fetch_from(
+        &self,
+        p: PartitionId,
+        node: &NodeId,
+        left: &[(Lsn, StoredKey)],
+    ) -> Result<Vec<Record>, StepError> {
+        let failed =
+            |missing: usize, reason: String| StepError::Fetch { partition: p, missing, reason };
+        let batch = &left[..left.len().min(FETCH_KEYS)];
+        let request = Request::Fetch {
+            partition: p,
+            keys: batch.iter().map(|(_, key)| key.clone()).collect(),
+        };
+        let answer = self
+            .replica_client
+            .call(node, 2 * CALL_DEADLINE, request)
+            .await
+            .map_err(|error| failed(left.len(), format!("{node}: {}", error.message)))?;
+        let Response::Fetch { records: fetched, more } = answer else {
+            return Err(failed(left.len(), format!("{node} sent an unexpected response")));
+        };
+        // The records arrive in the requested order.
+        let in_order = fetched.iter().zip(batch).all(|(record, (_, key))| record.key() == *key);
+        let whole = more || fetched.len() == batch.len();
+        if !in_order || !whole || fetched.is_empty() {
+            // Another node's step covered the missing records meanwhile.
+            let text = format!("{node} does not hold them any more");
+            return Err(failed(batch.len().saturating_sub(fetched.len()), text));
+        }
+        Ok(fetched)
     }
 }

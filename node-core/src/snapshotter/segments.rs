@@ -53,6 +53,14 @@ struct Followed {
     named_by: KeyMap<Vec<StoredKey>>,
 }
 
+/// The parts that the stored head of a segment is known to name.
+#[derive(Default)]
+struct StoredParts {
+    ids: HashSet<u64>,
+    /// Its indexes that were not read yet; `None` until the head was.
+    indexes: Option<Vec<u64>>,
+}
+
 /// The result of a search for a part in the journals.
 enum Journaled {
     Found(Record),
@@ -191,22 +199,20 @@ impl Snapshotter {
         let mut unchecked: Vec<StoredKey> = naming.map(|(key, _)| key.clone()).collect();
         // The same order in each run of a simulation.
         unchecked.sort_unstable();
-        let (mut followed, mut stored) = (Followed::default(), KeyMap::<HashSet<u64>>::default());
+        let (mut followed, mut stored) = (Followed::default(), KeyMap::<StoredParts>::default());
         while let Some(key) = unchecked.pop() {
             let Some(head) = segment_of(&key) else { continue };
-            for Named { id, may_be_deleted } in records.get(&key).map(named_in).unwrap_or_default()
+            for named @ Named { id, may_be_deleted, .. } in
+                records.get(&key).map(named_in).unwrap_or_default()
             {
                 let part = StoredKey::of_part(head.key().bytes(), id);
                 if !records.contains_key(&part) {
                     if flushed.contains_key(&part) {
                         continue;
                     }
-                    if !stored.contains_key(&head) {
-                        let named = self.in_store(p, &head).await?.as_ref().map(named_in);
-                        let ids = named.into_iter().flatten().map(|named| named.id);
-                        stored.insert(head.clone(), ids.collect());
-                    }
-                    if stored.get(&head).is_some_and(|ids| ids.contains(&id))
+                    if self
+                        .is_named_in_store(p, &head, named, stored.entry(head.clone()).or_default())
+                        .await?
                         || self.is_stored(p, &part, may_be_deleted).await?
                     {
                         continue;
@@ -226,6 +232,32 @@ impl Snapshotter {
             }
         }
         Ok(followed)
+    }
+
+    /// True if the stored head or one of its indexes names a part. A new index shares most parts with the one that it
+    /// replaces, and to look for these would read the whole database.
+    async fn is_named_in_store(
+        &self,
+        p: PartitionId,
+        head: &StoredKey,
+        Named { id, is_in_index, .. }: Named,
+        known: &mut StoredParts,
+    ) -> Result<bool, StepError> {
+        if known.indexes.is_none() {
+            let record = self.in_store(p, head).await?;
+            known.ids.extend(record.iter().flat_map(named_in).map(|named| named.id));
+            let runs = record.as_ref().and_then(head_in).unwrap_or_default().parts;
+            known.indexes =
+                Some(runs.iter().filter(|run| run.is_index).map(|run| run.id).collect());
+        }
+        while is_in_index
+            && !known.ids.contains(&id)
+            && let Some(index) = known.indexes.as_mut().and_then(Vec::pop)
+        {
+            let index = self.in_store(p, &StoredKey::of_part(head.key().bytes(), index)).await?;
+            known.ids.extend(index.iter().flat_map(named_in).map(|named| named.id));
+        }
+        Ok(known.ids.contains(&id))
     }
 
     /// Gets a part from a replica whose journal has it.
@@ -274,10 +306,12 @@ impl Snapshotter {
 }
 
 /// A part that a record names.
+#[derive(Clone, Copy)]
 struct Named {
     id: u64,
     /// False for the runs of a head. Points expire, and an index can be a list of dropped parts.
     may_be_deleted: bool,
+    is_in_index: bool,
 }
 
 /// The key of the head that a head or a part belongs to; `None` for other records.
@@ -317,16 +351,20 @@ fn names_parts(record: &Record) -> bool {
 
 /// The parts that a record needs.
 fn named_in(record: &Record) -> Vec<Named> {
-    let deletable = |id| Named { id, may_be_deleted: true };
+    let deletable = |id| Named { id, may_be_deleted: true, is_in_index: false };
     let is_head = is_head(&record.key());
     if !names_parts(record) {
         return Vec::new();
     } else if !is_head && record.head().flags == SEGMENT_INDEX_FLAG {
         // A damaged index is not judged here. Its readers report it.
         let index = SegmentIndex::decode(&record.value()).unwrap_or_default();
-        return index.parts.iter().map(|(id, _)| deletable(*id)).collect();
+        return index
+            .parts
+            .iter()
+            .map(|(id, _)| Named { is_in_index: true, ..deletable(*id) })
+            .collect();
     }
     let head = head_in(record).unwrap_or_default();
-    let runs = head.parts.iter().map(|run| Named { id: run.id, may_be_deleted: !is_head });
+    let runs = head.parts.iter().map(|run| Named { may_be_deleted: !is_head, ..deletable(run.id) });
     runs.chain(head.points().iter().map(|point| deletable(point.id))).collect()
 }

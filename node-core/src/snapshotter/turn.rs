@@ -155,7 +155,7 @@ impl Snapshotter {
         let waited = now - *timing.waiting_since.get_or_insert(now);
         // A step must not wait for the interval while the journal or the memory fills up.
         let full = status.uncovered_bytes > current.config.cluster.snapshot.bytes
-            || self.engine.uncovered_part() > 0.5;
+            || self.engine.needs_room_of(status.uncovered_bytes);
         let mut patience = interval + interval * MISSED_INTERVALS * rank;
         let forces_steps = current.migration.as_ref().is_some_and(|it| it.phase != Phase::Join);
         if forces_steps

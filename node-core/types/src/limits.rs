@@ -22,7 +22,7 @@ pub const CONTENT_TYPE_BYTES_MAX: usize = 256;
 pub const SEGMENT_ID_BYTES_MAX: usize = 200;
 
 /// Most bytes of a segment's database.
-pub const SEGMENT_BYTES_MAX: u64 = 4 << 30;
+pub const SEGMENT_BYTES_MAX: u64 = 10 << 30;
 
 /// Most processes that the head of a segment remembers as its writers.
 pub const SEGMENT_WRITERS_MAX: usize = 16;

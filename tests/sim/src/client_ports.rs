@@ -34,6 +34,7 @@ pub fn segments() -> Arc<Segments> {
         head_bytes: 1_000,
         part_bytes: 2_000,
         leaf_bytes: 4_096,
+        shard_bytes: 16_384,
         runs: 2,
         dropped_micros: 5_000_000,
         dropped_parts: 4,

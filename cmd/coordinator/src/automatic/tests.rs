@@ -60,6 +60,7 @@ fn standings(document: &Published, down: &BTreeSet<NodeId>) -> Standings {
         voting: true,
         coverage: Vec::new(),
         has_log: false,
+        is_crowded: false,
     };
     let standing = Standing {
         cluster: None,

@@ -118,6 +118,7 @@ mod tests {
             voting: recovered,
             coverage: Vec::new(),
             has_log: false,
+            is_crowded: false,
         };
         let state = if recovered { NodeState::Serving } else { NodeState::Recovering };
         let (incarnation, partitions) = (Incarnation(1), vec![row]);

@@ -421,6 +421,7 @@ impl Service for Node {
                 voting: true,
                 coverage: Vec::new(),
                 has_log: false,
+                is_crowded: false,
             };
             match request {
                 Request::Hello { .. } => Ok(hello),

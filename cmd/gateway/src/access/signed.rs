@@ -41,6 +41,9 @@ pub struct Claims {
     /// Most bytes that the database may use.
     #[serde(default, deserialize_with = "whole", skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
+    /// Bytes of history from which on the database takes no writes.
+    #[serde(default, deserialize_with = "whole", skip_serializing_if = "Option::is_none")]
+    pub history_quota_bytes: Option<u64>,
     /// False if a write must not create the database.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub create: Option<bool>,
@@ -143,7 +146,7 @@ impl Signed {
     }
 
     fn of(text: &str, rate: Option<Arc<Rate>>, claims: Claims) -> Result<Self, Refusal> {
-        let Claims { iss, sub, scope, exp, nbf, quota_bytes, create } = claims;
+        let Claims { iss, sub, scope, exp, nbf, quota_bytes, history_quota_bytes, create } = claims;
         SegmentId::new(sub.as_bytes()).map_err(|error| invalid(format_args!("`sub`: {error}")))?;
         let scopes = scope.split_whitespace().map(|word| match word {
             "read" => Ok(Scope::Read),
@@ -158,7 +161,12 @@ impl Signed {
             name: format!("{iss}:{sub}"),
             scopes: scopes.collect::<Result<_, _>>()?,
             database: sub,
-            bounds: Bounds { quota_bytes, must_exist: create == Some(false) },
+            bounds: Bounds {
+                quota_bytes,
+                must_exist: create == Some(false),
+                history_quota_bytes,
+                history_bytes: None,
+            },
             valid_seconds: nbf.unwrap_or_default() - CLOCKS_APART_SECONDS..exp,
             rate,
         })

@@ -58,6 +58,7 @@ pub(super) async fn list(gateway: &Gateway, head: &Parts) -> Result<Response, Pr
     let last = history.entries.last().filter(|_| history.has_more);
     Ok(Json(json!({
         "earliest": format_time(history.earliest_micros),
+        "bytes": history.bytes,
         "points": history.entries.iter().map(point).collect::<Vec<_>>(),
         "marks": history.marks.iter().map(|(name, micros)| mark_json(name, *micros)).collect::<Vec<_>>(),
         "next": last.map(|entry| format_time(entry.micros)),

@@ -358,8 +358,9 @@ paths:
             Application/json:
               schema:
                 type: object
-                required: [earliest, points, marks, next]
+                required: [bytes, earliest, points, marks, next]
                 properties:
+                  bytes: *count
                   earliest: &time {type: string, format: date-time}
                   points:
                     type: array

@@ -13,7 +13,7 @@ use futures::stream::{self, StreamExt as _};
 use serde_json::json;
 use tako_segments::{
     Answer, Format, ManyQuery, Moment, Rows, Script, ScriptError, SegmentError, SegmentId,
-    Selection, Value, literal_prefix, request_bytes,
+    Selection, VACUUM_MILLIS, Value, is_vacuum, literal_prefix, request_bytes,
 };
 use tako_types::without_lone_surrogates;
 
@@ -208,8 +208,10 @@ impl SqlQuery {
         let grant = head.extensions.get::<Grant>();
         let mut bounds = grant.map(Grant::bounds).unwrap_or_default();
         bounds.must_exist |= self.must_exist;
+        let sql = self.sql.take().ok_or_else(|| Problem::invalid(missing))?;
+        let millis_max = if is_vacuum(&sql) { VACUUM_MILLIS } else { SCRIPT_MILLIS };
         Ok(Script {
-            sql: self.sql.take().ok_or_else(|| Problem::invalid(missing))?,
+            sql,
             params: self.params.take(),
             is_read_only: self.is_read_only || self.at.is_some(),
             at: self.at.take(),
@@ -219,7 +221,7 @@ impl SqlQuery {
             token: grant.map(|grant| grant.name().to_owned()),
             time_millis: self
                 .timeout
-                .map_or(SCRIPT_MILLIS, |time| SCRIPT_MILLIS.min(time.as_millis() as u64)),
+                .map_or(millis_max, |time| millis_max.min(time.as_millis() as u64)),
             ..Script::default()
         })
     }

@@ -232,6 +232,7 @@ fn segments() -> Arc<Segments> {
         head_bytes: 1_000,
         part_bytes: 4_000,
         leaf_bytes: 8_192,
+        shard_bytes: 262_144,
         runs: 2,
         // Longer than any read, as in a real cluster.
         dropped_micros: 2_000_000,

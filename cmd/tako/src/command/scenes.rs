@@ -46,6 +46,7 @@ pub(super) fn standings(nodes: &[&str], uncovered: u64) -> Standings {
         voting: true,
         coverage: Vec::new(),
         has_log: false,
+        is_crowded: false,
     };
     let standing = Standing {
         cluster: Some(ClusterId(1)),

@@ -206,6 +206,33 @@ fn a_database_that_no_process_holds_whole_is_read_and_written() {
 }
 
 #[test]
+fn processes_that_keep_the_pages_of_a_large_database_see_each_commit_of_any_other() {
+    let _busy = PROCESSORS.read();
+    let cluster = Cluster::started(3);
+    let proxy = cluster.proxy;
+    let numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 6000)";
+    let table =
+        format!("CREATE TABLE t (n, x); {numbers} INSERT INTO t SELECT 0, zeroblob(3000) FROM n");
+    must_run(proxy, "large", "table", &table);
+    let mut sum = 0;
+    // Short and long scripts, whose pages stay in the head, go to runs, or cause a fold.
+    for (round, every) in [6_000, 1, 1, 6_000, 100, 6_000, 1, 100, 100].into_iter().enumerate() {
+        let script = format!(
+            "UPDATE t SET n = n + 1, x = randomblob(600) || zeroblob(2400) WHERE rowid IN \
+             ({numbers} SELECT i FROM n WHERE i % {every} = 0); CREATE TABLE t{round} (y)"
+        );
+        must_run(proxy, "large", &round.to_string(), &script);
+        sum += 6_000 / every;
+        for (port, _) in &cluster.nodes {
+            let last = format!("SELECT n FROM t LEFT JOIN t{round} WHERE t.rowid = 6000");
+            assert_eq!(rows(*port, "large", &last), (round + 1).to_string());
+            assert_eq!(rows(*port, "large", "SELECT sum(n) FROM t"), sum.to_string());
+        }
+    }
+    assert_eq!(rows(proxy, "large", "PRAGMA integrity_check"), "ok");
+}
+
+#[test]
 fn endless_scripts_delay_no_other_segment_and_end_when_their_clients_leave() {
     let cluster = Cluster::started(1);
     let proxy = cluster.proxy;

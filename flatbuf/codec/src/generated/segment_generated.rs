@@ -37,6 +37,8 @@ impl<'a> SegmentTable<'a> {
   pub const VT_DROPPED_IS_INDEX: ::flatbuffers::VOffsetT = 36;
   pub const VT_FILE: ::flatbuffers::VOffsetT = 38;
   pub const VT_HISTORY: ::flatbuffers::VOffsetT = 40;
+  pub const VT_PART_FIRST_PAGES: ::flatbuffers::VOffsetT = 42;
+  pub const VT_PART_LAST_PAGES: ::flatbuffers::VOffsetT = 44;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -49,6 +51,8 @@ impl<'a> SegmentTable<'a> {
   ) -> ::flatbuffers::WIPOffset<SegmentTable<'bldr>> {
     let mut builder = SegmentTableBuilder::new(_fbb);
     builder.add_life(args.life);
+    if let Some(x) = args.part_last_pages { builder.add_part_last_pages(x); }
+    if let Some(x) = args.part_first_pages { builder.add_part_first_pages(x); }
     if let Some(x) = args.history { builder.add_history(x); }
     if let Some(x) = args.file { builder.add_file(x); }
     if let Some(x) = args.dropped_is_index { builder.add_dropped_is_index(x); }
@@ -196,6 +200,20 @@ impl<'a> SegmentTable<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<HistoryTable>>(SegmentTable::VT_HISTORY, None)}
   }
+  #[inline]
+  pub fn part_first_pages(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(SegmentTable::VT_PART_FIRST_PAGES, None)}
+  }
+  #[inline]
+  pub fn part_last_pages(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(SegmentTable::VT_PART_LAST_PAGES, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for SegmentTable<'_> {
@@ -222,6 +240,8 @@ impl ::flatbuffers::Verifiable for SegmentTable<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, bool>>>("dropped_is_index", Self::VT_DROPPED_IS_INDEX, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<FileTable>>("file", Self::VT_FILE, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<HistoryTable>>("history", Self::VT_HISTORY, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("part_first_pages", Self::VT_PART_FIRST_PAGES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("part_last_pages", Self::VT_PART_LAST_PAGES, false)?
      .finish();
     Ok(())
   }
@@ -245,6 +265,8 @@ pub struct SegmentTableArgs<'a> {
     pub dropped_is_index: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, bool>>>,
     pub file: Option<::flatbuffers::WIPOffset<FileTable<'a>>>,
     pub history: Option<::flatbuffers::WIPOffset<HistoryTable<'a>>>,
+    pub part_first_pages: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub part_last_pages: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
 }
 impl<'a> Default for SegmentTableArgs<'a> {
   #[inline]
@@ -268,6 +290,8 @@ impl<'a> Default for SegmentTableArgs<'a> {
       dropped_is_index: None,
       file: None,
       history: None,
+      part_first_pages: None,
+      part_last_pages: None,
     }
   }
 }
@@ -350,6 +374,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> SegmentTableBuilder<'a, 'b, A
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<HistoryTable>>(SegmentTable::VT_HISTORY, history);
   }
   #[inline]
+  pub fn add_part_first_pages(&mut self, part_first_pages: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SegmentTable::VT_PART_FIRST_PAGES, part_first_pages);
+  }
+  #[inline]
+  pub fn add_part_last_pages(&mut self, part_last_pages: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SegmentTable::VT_PART_LAST_PAGES, part_last_pages);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> SegmentTableBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     SegmentTableBuilder {
@@ -390,6 +422,8 @@ impl ::core::fmt::Debug for SegmentTable<'_> {
       ds.field("dropped_is_index", &self.dropped_is_index());
       ds.field("file", &self.file());
       ds.field("history", &self.history());
+      ds.field("part_first_pages", &self.part_first_pages());
+      ds.field("part_last_pages", &self.part_last_pages());
       ds.finish()
   }
 }
@@ -419,6 +453,8 @@ impl<'a> HistoryTable<'a> {
   pub const VT_POINT_UNTIL: ::flatbuffers::VOffsetT = 18;
   pub const VT_MARK_NAMES: ::flatbuffers::VOffsetT = 20;
   pub const VT_MARK_TIMES: ::flatbuffers::VOffsetT = 22;
+  pub const VT_POINT_BYTES: ::flatbuffers::VOffsetT = 24;
+  pub const VT_DROPPED_BYTES: ::flatbuffers::VOffsetT = 26;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -430,8 +466,10 @@ impl<'a> HistoryTable<'a> {
     args: &'args HistoryTableArgs<'args>
   ) -> ::flatbuffers::WIPOffset<HistoryTable<'bldr>> {
     let mut builder = HistoryTableBuilder::new(_fbb);
+    builder.add_dropped_bytes(args.dropped_bytes);
     builder.add_horizon(args.horizon);
     builder.add_since(args.since);
+    if let Some(x) = args.point_bytes { builder.add_point_bytes(x); }
     if let Some(x) = args.mark_times { builder.add_mark_times(x); }
     if let Some(x) = args.mark_names { builder.add_mark_names(x); }
     if let Some(x) = args.point_until { builder.add_point_until(x); }
@@ -514,6 +552,20 @@ impl<'a> HistoryTable<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(HistoryTable::VT_MARK_TIMES, None)}
   }
+  #[inline]
+  pub fn point_bytes(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(HistoryTable::VT_POINT_BYTES, None)}
+  }
+  #[inline]
+  pub fn dropped_bytes(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(HistoryTable::VT_DROPPED_BYTES, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for HistoryTable<'_> {
@@ -532,6 +584,8 @@ impl ::flatbuffers::Verifiable for HistoryTable<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("point_until", Self::VT_POINT_UNTIL, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<&'_ str>>>>("mark_names", Self::VT_MARK_NAMES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("mark_times", Self::VT_MARK_TIMES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("point_bytes", Self::VT_POINT_BYTES, false)?
+     .visit_field::<u64>("dropped_bytes", Self::VT_DROPPED_BYTES, false)?
      .finish();
     Ok(())
   }
@@ -547,6 +601,8 @@ pub struct HistoryTableArgs<'a> {
     pub point_until: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
     pub mark_names: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<&'a str>>>>,
     pub mark_times: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub point_bytes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub dropped_bytes: u64,
 }
 impl<'a> Default for HistoryTableArgs<'a> {
   #[inline]
@@ -562,6 +618,8 @@ impl<'a> Default for HistoryTableArgs<'a> {
       point_until: None,
       mark_names: None,
       mark_times: None,
+      point_bytes: None,
+      dropped_bytes: 0,
     }
   }
 }
@@ -612,6 +670,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HistoryTableBuilder<'a, 'b, A
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_MARK_TIMES, mark_times);
   }
   #[inline]
+  pub fn add_point_bytes(&mut self, point_bytes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(HistoryTable::VT_POINT_BYTES, point_bytes);
+  }
+  #[inline]
+  pub fn add_dropped_bytes(&mut self, dropped_bytes: u64) {
+    self.fbb_.push_slot::<u64>(HistoryTable::VT_DROPPED_BYTES, dropped_bytes, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HistoryTableBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     HistoryTableBuilder {
@@ -639,6 +705,8 @@ impl ::core::fmt::Debug for HistoryTable<'_> {
       ds.field("point_until", &self.point_until());
       ds.field("mark_names", &self.mark_names());
       ds.field("mark_times", &self.mark_times());
+      ds.field("point_bytes", &self.point_bytes());
+      ds.field("dropped_bytes", &self.dropped_bytes());
       ds.finish()
   }
 }

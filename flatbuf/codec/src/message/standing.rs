@@ -25,6 +25,7 @@ const MARK_NOTED: u8 = 2;
 const MARK_RECOVERED: u8 = 4;
 const MARK_VOTING: u8 = 8;
 const MARK_LOG: u8 = 16;
+const MARK_CROWDED: u8 = 32;
 
 pub(super) fn write_request(
     builder: &mut Builder<'_>,
@@ -103,6 +104,7 @@ fn marks(row: &PartitionStanding) -> u8 {
         + u8::from(row.recovered) * MARK_RECOVERED
         + u8::from(row.voting) * MARK_VOTING
         + u8::from(row.has_log) * MARK_LOG
+        + u8::from(row.is_crowded) * MARK_CROWDED
 }
 
 pub(super) fn read_answer(table: StandingAnswer<'_>) -> Result<Response, WireError> {
@@ -147,6 +149,7 @@ pub(super) fn read_answer(table: StandingAnswer<'_>) -> Result<Response, WireErr
             recovered: marked(MARK_RECOVERED),
             voting: marked(MARK_VOTING),
             has_log: marked(MARK_LOG),
+            is_crowded: marked(MARK_CROWDED),
             coverage,
         });
     }

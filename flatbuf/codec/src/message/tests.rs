@@ -381,6 +381,7 @@ fn standing() -> Standing {
             .map(|(node, inc, lsn)| (NodeId::new(node), Incarnation(*inc), Lsn(*lsn)))
             .collect(),
         has_log: false,
+        is_crowded: false,
     };
     Standing {
         cluster: Some(ClusterId(1 << 100 | 3)),

@@ -24,6 +24,8 @@ pub struct SegmentHistory {
     pub points: Vec<SegmentPoint>,
     /// Names with their times.
     pub marks: Vec<(String, u64)>,
+    /// Bytes of the parts that were dropped since the last point.
+    pub dropped_bytes: u64,
 }
 
 /// A part that holds an earlier head, or a list of such parts. It never changes.
@@ -39,6 +41,8 @@ pub struct SegmentPoint {
     pub since_micros: u64,
     /// The time at which its last content was replaced.
     pub until_micros: u64,
+    /// Bytes that are deleted when it has expired; 0 if release 0.2.0 has written this entry.
+    pub bytes: u64,
 }
 
 /// The way in which a segment got a content.
@@ -92,6 +96,8 @@ impl SegmentHistory {
         builder: &mut FlatBufferBuilder<'a>,
     ) -> WIPOffset<HistoryTable<'a>> {
         let names: Vec<_> = self.marks.iter().map(|mark| builder.create_string(&mark.0)).collect();
+        let has_sizes = self.points.iter().any(|point| 0 < point.bytes);
+        let sized = if has_sizes { &self.points[..] } else { &[] };
         let args = HistoryTableArgs {
             since: self.since_micros,
             cause: self.cause as u8,
@@ -103,6 +109,8 @@ impl SegmentHistory {
             point_until: some_column(builder, &self.points, |point| point.until_micros),
             mark_names: (!names.is_empty()).then(|| builder.create_vector(&names)),
             mark_times: some_column(builder, &self.marks, |mark| mark.1),
+            point_bytes: some_column(builder, sized, |point| point.bytes),
+            dropped_bytes: self.dropped_bytes,
         };
         HistoryTable::create(builder, &args)
     }
@@ -118,12 +126,14 @@ impl SegmentHistory {
             return Err(WireError::Field { field: "mark_names" });
         }
         let points = all(ids).zip(all(levels).zip(all(causes))).zip(all(since).zip(all(until)));
-        let point = |((id, (level, cause)), (since_micros, until_micros))| SegmentPoint {
+        let points = points.zip(all(table.point_bytes()).chain(std::iter::repeat(0)));
+        let point = |(((id, (level, cause)), (since_micros, until_micros)), bytes)| SegmentPoint {
             id,
             level,
             cause: Cause::from_number(cause),
             since_micros,
             until_micros,
+            bytes,
         };
         Ok(Self {
             since_micros: table.since(),
@@ -131,6 +141,7 @@ impl SegmentHistory {
             horizon_micros: table.horizon(),
             points: points.map(point).collect(),
             marks: all(names).map(str::to_owned).zip(all(times)).collect(),
+            dropped_bytes: table.dropped_bytes(),
         })
     }
 }

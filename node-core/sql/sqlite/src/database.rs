@@ -6,14 +6,17 @@
 //! ```
 //! Pages that no transaction has written are zeros, as in a sparse file.
 //!
-//! Invariant: a change is a patch only if the caller took the page before, and it was not cut off since. So the
-//! caller has stored the content that the patch needs. Other pages may be zeros or leftovers that nobody keeps.
+//! Invariant: a change is a patch only if the caller has stored the content that the patch needs. A page of zeros may
+//! be stored nowhere. In a database that can shrink, a page may be a leftover that a merge is about to drop, so there
+//! the caller must have taken the page before.
 //!
 //! A large database is not held whole. Its pages come from a [`PageSource`] when SQLite reads them, and
-//! later leave memory again. Only pages that were changed here always stay.
+//! later leave memory again. Pages that were changed here stay until the source has them too.
+
+mod source;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet},
     io,
     sync::Arc,
     time::Instant,
@@ -21,8 +24,10 @@ use std::{
 
 use foldhash::fast::FixedState;
 
+use self::source::Rest;
+pub use self::source::{PageSource, Room};
 use crate::{
-    Limits,
+    Bounds, Limits,
     packed::{Packed, is_patch, pack_page, patch_between, patched, unpack_page},
 };
 
@@ -38,34 +43,11 @@ const PAGE_BYTES_MAX: usize = 65_536;
 /// The text at the start of every database file.
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
-/// Most bytes of unchanged pages that a large database keeps in memory.
-const FETCHED_BYTES_MAX: usize = 32 << 20;
+/// The bytes of the header that are zeros unless `auto_vacuum` is on. Only then does SQLite shorten a database.
+const AUTO_VACUUM: std::ops::Range<usize> = 52..56;
 
-/// Provides the pages of a database that is not held whole.
-pub trait PageSource: Send {
-    /// Reads a page, and perhaps others that are likely needed next. A page that never was written is left out.
-    ///
-    /// # Errors
-    /// Any error of the source. The read of SQLite then fails.
-    fn fetch(&mut self, number: u32) -> io::Result<Pages>;
-}
-
-/// The pages of a large database that are not held.
-struct Rest {
-    source: Box<dyn PageSource>,
-    /// Greatest number of a page that the source may have.
-    last: u32,
-    /// Pages that came from the source, in this order. Those that were not changed since may leave memory.
-    fetched: VecDeque<u32>,
-    /// Pages that were changed here.
-    kept: HashSet<u32>,
-}
-
-impl std::fmt::Debug for Rest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Rest").field("last", &self.last).finish_non_exhaustive()
-    }
-}
+/// Pages in memory, by number.
+type HeldPages = HashMap<u32, Page, FixedState>;
 
 /// A database in memory; see the module.
 #[derive(Debug, Default)]
@@ -75,19 +57,19 @@ pub struct Database {
     /// Number of pages after the last commit.
     count: u32,
     /// Content after the last commit.
-    held: HashMap<u32, Page, FixedState>,
+    held: HeldPages,
     /// Pages that the transaction under way has written.
     written: Pages,
     /// Number of pages that the transaction under way sees.
     count_now: u32,
-    /// Pages that were committed since the last [`Self::take_changes`], each with the content that was taken before.
+    /// Pages that were committed since the last [`Self::take_changes`], each with its stored content.
     changed: BTreeMap<u32, Option<Page>>,
     /// Pages that [`Self::take_changes`] has returned.
     taken: HashSet<u32, FixedState>,
     /// Most bytes that the database may have.
     bytes_max: u64,
-    /// Bytes beyond which a transaction may not make the pages in use grow.
-    quota_bytes: Option<u64>,
+    /// The quotas for the next commit.
+    bounds: Bounds,
     /// Most bytes of pages that a transaction may write.
     changes_max: u64,
     /// `None` if all pages are held.
@@ -124,8 +106,7 @@ impl Database {
         source: Box<dyn PageSource>,
         limits: &Limits,
     ) -> Self {
-        let rest =
-            Some(Rest { source, last: count, fetched: VecDeque::new(), kept: HashSet::new() });
+        let rest = Some(Rest::new(source, count));
         Self { rest, ..Self::new(page_bytes, count, Pages::new(), limits) }
     }
 
@@ -214,24 +195,7 @@ impl Database {
         if self.last_fetch.is_some_and(|last| last < Instant::now()) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        let mut pages = rest.source.fetch(number)?;
-        if pages.values().any(|page| page.len() != self.page_bytes) {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        // A page that nobody has is zeros. It is held too, so that the source is not asked again.
-        pages.entry(number).or_insert_with(|| vec![0; self.page_bytes].into());
-        let room = (FETCHED_BYTES_MAX / self.page_bytes).max(2 * pages.len());
-        for (number, page) in pages {
-            if number <= rest.last && !self.held.contains_key(&number) {
-                self.held.insert(number, page);
-                rest.fetched.push_back(number);
-            }
-        }
-        while room < rest.fetched.len() {
-            let oldest = rest.fetched.pop_front().filter(|oldest| !rest.kept.contains(oldest));
-            oldest.and_then(|oldest| self.held.remove(&oldest));
-        }
-        Ok(())
+        rest.fetch(number, self.page_bytes, &mut self.held)
     }
 
     /// Stores a page that the transaction under way writes.
@@ -262,9 +226,11 @@ impl Database {
             ));
         }
         // SQLite writes the first page when it commits, and again only to undo that.
-        if let Some(quota) =
-            self.quota_bytes.filter(|_| number == 1 && !self.written.contains_key(&1))
-        {
+        let commits = number == 1 && !self.written.contains_key(&1);
+        if commits && let Some(refusal) = self.bounds.history_refusal() {
+            return full(refusal);
+        }
+        if commits && let Some(quota) = self.bounds.quota_bytes {
             let mut before = [0; 40];
             self.read(&mut before, 0)?;
             let [before, after] = [&before, page].map(|it| pages_in_use(it) * page.len() as u64);
@@ -273,6 +239,10 @@ impl Database {
                     "the database would use {after} bytes, but its quota is {quota}; delete rows, or get a token with a larger quota"
                 ));
             }
+        }
+        if let Some(rest) = &mut self.rest {
+            // Its patch will need the present content.
+            rest.pin(number);
         }
         self.written.insert(number, page.into());
         self.count_now = self.count_now.max(number);
@@ -294,13 +264,17 @@ impl Database {
         }
         let written = std::mem::take(&mut self.written);
         if let Some(rest) = &mut self.rest {
-            rest.kept.extend(written.keys());
+            rest.keep(written.keys().copied());
             // Pages beyond the new end are gone, also if the database grows again.
             rest.last = rest.last.min(self.count_now);
         }
+        let can_shrink = written.get(&1).is_none_or(|first| first[AUTO_VACUUM] != [0; 4]);
         for (number, page) in written {
             let before = self.held.insert(number, page);
-            self.changed.entry(number).or_insert(before.filter(|_| self.taken.contains(&number)));
+            let is_stored = |page: &Page| {
+                self.taken.contains(&number) || (!can_shrink && page.iter().any(|byte| *byte != 0))
+            };
+            self.changed.entry(number).or_insert_with(|| before.filter(is_stored));
         }
         if self.count_now < self.count {
             let last = self.count_now;
@@ -344,6 +318,20 @@ impl Database {
         Ok(())
     }
 
+    /// Notes that the source has a newer version, with `count` pages. It equals this one except for the pages `outdated`.
+    pub(crate) fn renew(&mut self, count: u32, outdated: &[u32]) {
+        let Some(rest) = &mut self.rest else { return };
+        for number in outdated {
+            self.held.remove(number);
+        }
+        if count < self.count {
+            self.held.retain(|number, _| *number <= count);
+        }
+        self.taken.clear();
+        (self.count, self.count_now) = (count, count);
+        rest.renew(count, self.page_bytes, &mut self.held);
+    }
+
     /// The number in the first page that SQLite raises with each change of the schema.
     pub(crate) fn schema_version(&mut self) -> io::Result<[u8; 4]> {
         let mut version = [0; 4];
@@ -361,9 +349,9 @@ impl Database {
         (self.is_read_only, self.has_dropped_commit) = (is_read_only, false);
     }
 
-    /// Sets the quota for the next commit.
-    pub(crate) fn set_quota(&mut self, bytes: Option<u64>) {
-        self.quota_bytes = bytes;
+    /// Sets the quotas for the next commit.
+    pub(crate) fn set_bounds(&mut self, bounds: Bounds) {
+        self.bounds = bounds;
     }
 
     /// True if a script that must only read has committed all the same. Then its connection has wrong pages in its cache.
@@ -374,6 +362,9 @@ impl Database {
     /// Ends a transaction. Changes that were not committed are dropped.
     pub(crate) fn end(&mut self) {
         self.written.clear();
+        if let Some(rest) = &mut self.rest {
+            rest.unpin();
+        }
         self.count_now = self.count;
     }
 }
@@ -521,6 +512,24 @@ mod tests {
         assert_eq!(are_patches(3, &[2, 2]), [false]);
         assert_eq!(are_patches(3, &[2, 3]), [true, false]);
         assert_eq!(are_patches(2, &[2, 3, 3]), [false, true, false]);
+    }
+
+    #[test]
+    fn a_database_that_cannot_shrink_gets_patches_of_all_pages_but_those_of_zeros() {
+        let mut first = vec![7; 512];
+        first[AUTO_VACUUM].fill(0);
+        let opened = [first, vec![7; 512], vec![0; 512]];
+        let pages = (1..).zip(opened.clone().map(Page::from)).collect();
+        let mut database = Database::new(512, 3, pages, &LIMITS);
+        for (at, page) in (0..).step_by(512).zip(&opened) {
+            database.write(page, at).expect("a page");
+        }
+        database.commit();
+        let changes = database.take_changes().expect("packed");
+        assert_eq!(
+            changes.values().map(|page| is_patch(page)).collect::<Vec<_>>(),
+            [true, true, false]
+        );
     }
 
     #[test]

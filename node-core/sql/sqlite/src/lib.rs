@@ -35,7 +35,9 @@ mod vfs;
 pub mod worker;
 
 pub use btree::{in_tree_order, is_inner};
-pub use database::{Database, Page, PageSource, Pages, page_bytes_of, page_of_file, split_file};
+pub use database::{
+    Database, Page, PageSource, Pages, Room, page_bytes_of, page_of_file, split_file,
+};
 pub use functions::add as add_functions;
 pub use heap::set_memory_limit;
 pub use items::{Item, ItemKind, items, put_item};
@@ -51,7 +53,7 @@ pub use program::{
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
 pub use sandbox::confine;
 pub use session::{
-    Bounds, Limits, Moment, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary, Value,
-    WRONG_ARGUMENTS, with_segment,
+    Bounds, Limits, Moment, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary, VACUUM_MILLIS,
+    Value, WRONG_ARGUMENTS, is_vacuum, with_segment,
 };
 pub use statements::{Extent, first_statement, skip_comments, split, statements_of};

@@ -143,6 +143,7 @@ pub fn overlay(older: &[u8], newer: &Bytes) -> Bytes {
 
 /// Appends pages of a database for the other process. `count` is the database's length in pages.
 pub fn put_packed(out: &mut Vec<u8>, page_bytes: usize, count: u32, pages: &Packed) {
+    out.reserve(pages.values().map(|page| 8 + page.len()).sum::<usize>() + 12);
     for number in [page_bytes as u32, count, pages.len() as u32] {
         out.put_u32(number);
     }

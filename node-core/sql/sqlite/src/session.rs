@@ -44,6 +44,7 @@ use self::{
 pub use self::{
     program::{RESULT_TOO_LARGE, WRONG_ARGUMENTS},
     results::with_segment,
+    vacuum::{VACUUM_MILLIS, is_vacuum},
 };
 use crate::{
     Packed, Program, Statement,
@@ -89,9 +90,24 @@ pub struct Bounds {
     pub quota_bytes: Option<u64>,
     /// The script must not create the database.
     pub must_exist: bool,
+    /// Nothing is committed while the history takes more than so many bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_quota_bytes: Option<u64>,
+    /// The bytes that the history takes. The node that runs the script fills it in, if they may exceed the quota.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_bytes: Option<u64>,
 }
 
 impl Bounds {
+    /// The reason why the history allows no commit, if that is so.
+    #[must_use]
+    pub fn history_refusal(&self) -> Option<String> {
+        let (quota, bytes) = self.history_quota_bytes.zip(self.history_bytes)?;
+        (quota < bytes).then(|| format!(
+            "the history of the database takes {bytes} bytes, but its quota is {quota}; wait until older changes expire, or get a token with a larger quota"
+        ))
+    }
+
     /// True if they forbid nothing.
     #[must_use]
     pub fn are_none(&self) -> bool {
@@ -371,6 +387,12 @@ impl Session {
         Ok(())
     }
 
+    /// Goes on with a newer version; see [`Database::renew`].
+    pub(crate) fn renew(&mut self, count: u32, outdated: &[u32]) {
+        self.database.lock().renew(count, outdated);
+        self.is_stale |= !outdated.is_empty();
+    }
+
     /// Opens a new connection, if the present one has state that no script may meet.
     fn refresh(&mut self) -> Result<(), ScriptError> {
         if self.is_stale {
@@ -451,7 +473,7 @@ impl Session {
         let now = Instant::now();
         let last_moment = now.checked_add(Duration::from_millis(script.time_millis));
         self.database.lock().set_read_only(script.is_read_only);
-        self.database.lock().set_quota(script.bounds.quota_bytes);
+        self.database.lock().set_bounds(script.bounds);
         self.database.lock().fetch_until(last_moment);
         let ends = now - self.begun + Duration::from_millis(time_millis);
         self.ends_micros.store(ends.as_micros() as u64, Ordering::Relaxed);
@@ -532,7 +554,7 @@ impl Session {
         {
             let after = self.used_pages()?;
             if after < before || (after == before && 0 < summary.changes) {
-                self.database.lock().set_quota(None);
+                self.database.lock().set_bounds(Bounds { quota_bytes: None, ..script.bounds });
             }
         }
         let now = script.now_seconds;

@@ -91,12 +91,17 @@ struct OpenFile {
 
 enum State {
     Main(Arc<Mutex<Database>>),
-    Temporary { file: Arc<File>, bytes: u64 },
+    /// The copy of a database is bounded by that database, so it is not counted.
+    Temporary {
+        file: Arc<File>,
+        bytes: u64,
+        is_counted: bool,
+    },
 }
 
 impl Drop for State {
     fn drop(&mut self) {
-        if let Self::Temporary { bytes, .. } = self {
+        if let Self::Temporary { bytes, is_counted: true, .. } = self {
             TEMPORARY_BYTES.fetch_sub(*bytes, Ordering::Relaxed);
         }
     }
@@ -111,6 +116,10 @@ impl State {
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                     failed(ScriptError::Time(0), SQLITE_IOERR_READ)
                 }
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => failed(
+                    ScriptError::Damaged(format!("the page at byte {at} cannot be read")),
+                    SQLITE_IOERR_READ,
+                ),
                 Err(_) => SQLITE_IOERR_READ,
             },
             Self::Temporary { file, .. } => {
@@ -135,9 +144,12 @@ impl State {
                 }
                 Err(_) => SQLITE_IOERR_WRITE,
             },
-            Self::Temporary { file, bytes } => {
+            Self::Temporary { file, bytes, is_counted } => {
                 let more = (at + data.len() as u64).saturating_sub(*bytes);
-                if TEMPORARY_BYTES_MAX < TEMPORARY_BYTES.fetch_add(more, Ordering::Relaxed) + more {
+                if *is_counted
+                    && TEMPORARY_BYTES_MAX
+                        < TEMPORARY_BYTES.fetch_add(more, Ordering::Relaxed) + more
+                {
                     TEMPORARY_BYTES.fetch_sub(more, Ordering::Relaxed);
                     let most = TEMPORARY_BYTES_MAX >> 20;
                     let text = format!(
@@ -303,7 +315,7 @@ unsafe extern "C" fn open(
     unsafe { (*file).pMethods = ptr::null() };
     let (is_main, copy) = (flags & SQLITE_OPEN_MAIN_DB != 0, COPY_FILE.with_borrow(Clone::clone));
     let state = if is_main && copy.is_some() {
-        copy.map(|file| State::Temporary { file, bytes: 0 })
+        copy.map(|file| State::Temporary { file, bytes: 0, is_counted: false })
     } else if is_main && !name.is_null() {
         // SAFETY: the name is a C string.
         let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
@@ -312,7 +324,7 @@ unsafe extern "C" fn open(
     } else if name.is_null() || copy.is_some() {
         // A copy may have a journal.
         match tempfile::tempfile() {
-            Ok(file) => Some(State::Temporary { file: file.into(), bytes: 0 }),
+            Ok(file) => Some(State::Temporary { file: file.into(), bytes: 0, is_counted: true }),
             Err(error) => return failed(ScriptError::of_temporary(&error), SQLITE_CANTOPEN),
         }
     } else {

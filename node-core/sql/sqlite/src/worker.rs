@@ -15,25 +15,28 @@
 mod batch;
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     io::{self, BufReader, BufWriter, Read, Write},
     os::unix::net::UnixStream,
     sync::Arc,
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::batch::Batch;
 use crate::{
-    database::{Database, PageSource, Pages},
+    database::{Database, PageSource, Pages, Room},
+    packed::{Packed, unpack_page},
     session::{Limits, Script, ScriptError, Session},
     take_packed,
 };
 
 /// Bytes that are read or written at once. A usual answer fits, so it wakes the other process only once.
 const BUFFER_BYTES: usize = 128 << 10;
+/// Most bytes of the pages that a database has got before it needs them, counted without their compression.
+const AHEAD_BYTES_MAX: usize = 8 << 20;
 /// Longest frame.
 const FRAME_MAX: usize = 1 << 30;
 
@@ -49,13 +52,15 @@ pub enum Kind {
     Rows = 3,
     /// The worker waits for a page, whose number follows (4 bytes, big-endian).
     Need = 4,
+    /// The answer to [`Self::Need`] with compressed pages: a [`Room`] (1 byte), and what [`crate::put_packed`] writes.
+    Packed = 5,
 }
 
 impl Kind {
     /// Reads a kind from its number.
     #[must_use]
     pub fn from_wire(number: u8) -> Option<Self> {
-        [Self::Json, Self::Pages, Self::Rows, Self::Need]
+        [Self::Json, Self::Pages, Self::Rows, Self::Need, Self::Packed]
             .into_iter()
             .find(|kind| *kind as u8 == number)
     }
@@ -114,6 +119,15 @@ pub enum Order {
     Follow {
         /// Number of the session.
         session: u64,
+    },
+    /// Lets a session that asks for its pages go on with a newer version. There is no answer.
+    Renew {
+        /// Number of the session.
+        session: u64,
+        /// Number of pages.
+        count: u32,
+        /// The pages in which that version may differ from the session's.
+        outdated: Vec<u32>,
     },
     /// Runs a short script that only reads on each database of the next frame ([`crate::put_packed`]).
     Map {
@@ -218,6 +232,11 @@ impl Sessions {
                 });
                 write_frame(output, Kind::Json, &serde_json::to_vec(&result.err())?)?;
             }
+            Order::Renew { session, count, outdated } => {
+                if let Ok(session) = self.session(session)? {
+                    session.renew(count, &outdated);
+                }
+            }
             Order::Map { script, limits } => {
                 let mut batch = Batch::new(self.is_timed);
                 batch.map(&script, limits, body)?;
@@ -266,18 +285,57 @@ impl Write for SharedWire {
 struct Asked {
     wire: Arc<Mutex<Wire>>,
     page_bytes: usize,
+    /// The last answers with several pages, the newest first. Only the pages that SQLite reads are decompressed.
+    ahead: VecDeque<Packed>,
+    room: Room,
+}
+
+impl Asked {
+    fn unpack(&self, number: u32, packed: &[u8]) -> io::Result<Pages> {
+        let page = unpack_page(packed, self.page_bytes).ok_or(io::ErrorKind::InvalidData)?;
+        Ok(Pages::from([(number, page)]))
+    }
+
+    fn ask(&self, number: u32) -> io::Result<Option<(Kind, Vec<u8>)>> {
+        let mut wire = self.wire.lock();
+        write_frame(&mut wire.output, Kind::Need, &number.to_be_bytes())?;
+        wire.output.flush()?;
+        read_frame(&mut wire.input)
+    }
 }
 
 impl PageSource for Asked {
     fn fetch(&mut self, number: u32) -> io::Result<Pages> {
-        let mut wire = self.wire.lock();
-        write_frame(&mut wire.output, Kind::Need, &number.to_be_bytes())?;
-        wire.output.flush()?;
-        match read_frame(&mut wire.input)? {
-            Some((Kind::Pages, pages)) => take_pages(&pages, self.page_bytes),
-            // The other end could not get the page. It knows why.
-            _ => Err(io::ErrorKind::NotFound.into()),
+        if let Some(packed) = self.ahead.iter().find_map(|pages| pages.get(&number)) {
+            return self.unpack(number, packed);
         }
+        let mut answer = match self.ask(number)? {
+            Some((Kind::Pages, pages)) => return take_pages(&pages, self.page_bytes),
+            Some((Kind::Packed, answer)) => Bytes::from(answer),
+            // The other end could not get the page. It knows why.
+            _ => return Err(io::ErrorKind::NotFound.into()),
+        };
+        self.room = Room::from_number(answer.try_get_u8()?);
+        let (_, _, pages) = take_packed(&mut answer)?;
+        let found =
+            pages.get(&number).map_or(Ok(Pages::new()), |packed| self.unpack(number, packed));
+        if 1 < pages.len() {
+            self.ahead.push_front(pages);
+            while AHEAD_BYTES_MAX
+                < self.ahead.iter().map(Packed::len).sum::<usize>() * self.page_bytes
+            {
+                self.ahead.pop_back();
+            }
+        }
+        found
+    }
+
+    fn room(&self) -> Room {
+        self.room
+    }
+
+    fn forget(&mut self) {
+        self.ahead.clear();
     }
 }
 
@@ -301,7 +359,12 @@ pub fn serve(stream: UnixStream) -> io::Result<()> {
         let order = serde_json::from_slice(&content)?;
         let pages = match order {
             Order::Open { session, page_bytes, count, limits, is_partial: true } => {
-                let source = Box::new(Asked { wire: wire.clone(), page_bytes });
+                let source = Box::new(Asked {
+                    wire: wire.clone(),
+                    page_bytes,
+                    ahead: VecDeque::new(),
+                    room: Room::Full,
+                });
                 let database = Database::partial(page_bytes, count, source, &limits);
                 sessions.open.insert(session, Session::open(database, limits));
                 // SQLite may have asked for pages. So the other end listens until this frame.

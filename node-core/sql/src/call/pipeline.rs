@@ -21,7 +21,7 @@ use super::{
 use crate::{
     base::{ErrorCode, SegmentId, StreamError, deadline},
     commit::{RECONNECT, RECONNECT_PAUSE},
-    stream::{Baton, Pipeline, PipelineResult, REQUEST_TIME, StepResult},
+    stream::{Baton, Pipeline, PipelineResult, StepResult},
 };
 
 const STOPS: &str = "this node stops";
@@ -143,13 +143,13 @@ async fn call(
         Ticket { client: client.clone(), node: node.clone(), number: Some(rand::random()) };
     // An open transaction stays at its node, also while its segment moves.
     let key = pipeline.baton.node().is_none().then(|| id.key());
+    let time = 2 * deadline(client) + START + pipeline.time_limit();
     let pipeline = Some(Box::new(PipelineCall {
         segment: id.as_str().to_owned(),
         pipeline: pipeline.clone(),
     }));
     let call = Call { pipeline, ticket: ticket.number, ..Call::default() }.encode();
     let request = Request::Segment { partition: PartitionId(0), call, body: Bytes::new() };
-    let time = 2 * deadline(client) + START + REQUEST_TIME;
     let response = call_while_live(client, node, key.as_ref(), time, request).await?;
     ticket.number = None;
     let malformed = || RpcError::new(ErrorKind::Internal, "the answer cannot be read");

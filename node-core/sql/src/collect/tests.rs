@@ -23,7 +23,13 @@ use crate::{
 async fn new_head(client: &QuorumClient) -> SegmentHead {
     let pages = vec![(1, bytes::Bytes::from_static(b"page"))];
     let id = parts::write_pages(client, &shop(), pages).await.expect("stored");
-    let part = SegmentPart { id, bytes: 4, micros: client.clock().now_micros(), is_index: false };
+    let part = SegmentPart {
+        id,
+        bytes: 4,
+        micros: client.clock().now_micros(),
+        is_index: false,
+        shard: None,
+    };
     SegmentHead { parts: vec![part], ..SegmentHead::default() }
 }
 
@@ -77,10 +83,10 @@ async fn a_stopped_merge_never_names_the_part_that_a_scrub_deleted() {
     let merge =
         Merge::of(&head, &Sizes { runs: 2, ..sizes }, Load::Light, None).expect("three runs");
     let made = merge.run(client, id, &sizes).await.expect("merged");
-    assert!(merge.apply(&mut head, made, made.micros));
+    assert!(merge.apply(&mut head, &made, made.micros));
     clock.0.store(sizes.orphan_micros + 5_000_000, Ordering::Relaxed);
-    collector.judge_part(client, id, made.id, made.micros).await.expect("judged");
-    assert_eq!(parts::read_pages(client, id, made.id).await.expect("read"), None);
+    collector.judge_part(client, id, made.runs[0].id, made.micros).await.expect("judged");
+    assert_eq!(parts::read_pages(client, id, made.runs[0].id).await.expect("read"), None);
 
     // It had stopped after its check of the part's age.
     let late = write_head(client, id, version, &head).await;
@@ -112,4 +118,17 @@ async fn a_scrub_expires_the_history_that_its_writer_has_forgotten() {
     collector.judge_part(client, id, point.id, point.until_micros).await.expect("judged");
     assert_eq!(load_stored(client, id).await.expect("read").version, None);
     assert_eq!(parts::read_head(client, id, point.id).await.expect("read"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_that_finds_an_index_gone_keeps_the_parts_that_it_may_have_named() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = start_node(folder.path(), Arc::default()).await;
+    let index = SegmentPart { id: 5, bytes: 4, micros: 0, is_index: true, shard: None };
+    let head = SegmentHead { parts: vec![index], ..SegmentHead::default() };
+    let collector = Collector::new(engine(Sizes::default()));
+    assert_eq!(
+        collector.names(&node.serving, &shop(), tako_types::Version::ZERO, &head, 6, 0).await,
+        Ok(true)
+    );
 }

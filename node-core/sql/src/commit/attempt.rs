@@ -4,10 +4,10 @@
 //! unfinished write can come back. Then the head says if the commit is in: it names the newest commit of each
 //! of its last writers. A writer commits nothing else before that.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use tako_flatbuf::{Cause, ChangeOutcome, SegmentFile, SegmentHead};
+use tako_flatbuf::{Cause, ChangeOutcome, SegmentFile, SegmentHead, SegmentHistory};
 use tako_node_core::replication::{QuorumClient, Rounds};
 use tako_sqlite::{Script, ScriptError};
 use tako_types::{Version, limits::SEGMENT_WRITERS_MAX};
@@ -20,7 +20,9 @@ use super::{Base, IN_A_ROW, LastCommit, SETTLE_PAUSE, Writers, job::Job, queue::
 use crate::{
     base::{SegmentError, SegmentId, deadline},
     pool::{Lane, Lease, Pool, Ran},
-    stored::{FileCopy, Image, StoredHead, apply, file_after, load_stored, points, runs, sign},
+    stored::{
+        ContentId, FileCopy, Image, StoredHead, apply, file_after, load_stored, points, runs, sign,
+    },
     update::{head_change, is_usable, write_head},
 };
 
@@ -28,6 +30,9 @@ use crate::{
 const HEAD_SLACK: usize = 4;
 /// Bytes of SQL from which on the other scripts wait for the next commit.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// After a long script that took this much time, the next one is taken to be long too.
+const LOADING_TIME: Duration = Duration::from_millis(100);
 
 /// The end of a batch.
 pub(super) enum Attempted {
@@ -132,16 +137,17 @@ impl<'a> Attempt<'a> {
         let live = version.filter(|_| !head.is_deleted());
         // A script can make a segment that has no page yet.
         let makes_it = live.is_none() && queue.batch.first().is_some_and(|job| job.script.is_first);
-        let runs_before = head.parts.len();
+        let (runs_before, history, process) =
+            (head.parts.len(), head.history.clone(), lease.process());
         // The first round of the write runs while SQLite does, and a full head is emptied.
         let (ran, rounds, spilled) = tokio::join!(
             biased;
-            self.run_scripts(lease, live, queue, results),
+            self.run_scripts(lease, live, history.as_deref(), queue, results),
             self.first_round(last, version),
             runs::spill(client, id, &mut head, &writers.resources.sizes),
         );
         spilled?;
-        let Ran { changes, page_bytes, count, .. } = ran;
+        let Ran { changes, page_bytes, count, .. } = ran?;
         let is_new = makes_it && results.first().is_some_and(Result::is_ok);
         if changes.is_empty() && !is_new && head.parts.len() == runs_before {
             let now = load_stored(client, id).await?.version;
@@ -158,7 +164,12 @@ impl<'a> Attempt<'a> {
         if !changes.is_empty() {
             apply(&mut head, page_bytes, count, changes)?;
         }
-        self.write_head(version, head, rounds, is_first_write, base).await
+        let attempted = self.write_head(version, head, rounds, is_first_write, base).await;
+        if matches!(self.session, SessionKind::Long) {
+            // There is a base only if it is this very commit.
+            process.keep_large(id, base.as_ref().map(|base| ContentId::in_head(&base.head))).await;
+        }
+        attempted
     }
 
     /// An SQL process that has this version open for writing, or the outcome of an attempt that gets none.
@@ -192,15 +203,27 @@ impl<'a> Attempt<'a> {
         &self,
         mut lease: Lease,
         live: Option<Version>,
+        history: Option<&SegmentHistory>,
         queue: &mut Queue,
         results: &mut Vec<Result<Bytes, SegmentError>>,
-    ) -> Ran {
+    ) -> Result<Ran, SegmentError> {
         queue.gather().await;
+        let mut measured = None;
+        for Job { script: Script { bounds, .. }, .. } in &mut queue.batch {
+            if measured.is_none() {
+                points::measure_for(self.client, self.id, history, bounds).await?;
+                measured = bounds.history_bytes;
+            }
+            bounds.history_bytes = measured;
+        }
+        let begun = Instant::now();
         let ran = run_all(&mut lease, self.id, live, &mut queue.batch, results).await;
-        if matches!(self.session, SessionKind::Long) {
+        let is_long = matches!(self.session, SessionKind::Long);
+        queue.is_loading = is_long && !ran.changes.is_empty() && LOADING_TIME < begun.elapsed();
+        if is_long && ran.changes.is_empty() {
             lease.close(self.id).await;
         }
-        ran
+        Ok(ran)
     }
 
     /// The first round of the head's conditional write: the one that the last commit prepared, or a new one.
@@ -255,7 +278,7 @@ impl<'a> Attempt<'a> {
         }
         // Without a head, a scrub that deletes the new parts has nothing to make this commit fail.
         let now = client.clock().now_micros();
-        if version.is_none() && !head.parts.iter().all(|part| is_usable(part, now, sizes)) {
+        if version.is_none() && !head.parts.iter().all(|part| is_usable(part.micros, now, sizes)) {
             return Ok(Attempted::Again);
         }
         let commit = writers.next_commit();
@@ -289,6 +312,7 @@ impl<'a> Attempt<'a> {
             SessionKind::Long => lease.settle(id, None).await,
             SessionKind::Transaction(ran) => lease.catch_up(id, version, new, ran).await,
         }
+        lease.note_stored(id, ContentId::in_head(&head));
         drop(lease);
         let Some(version) = written? else { return Ok(Attempted::Again) };
         let last = Some(LastCommit { at: Instant::now(), prepared: rounds.first });
@@ -296,7 +320,7 @@ impl<'a> Attempt<'a> {
         Ok(Attempted::Done(Some(version)))
     }
 
-    /// Makes a segment that a file backs an ordinary one: the file's pages become its only run. Returns `false` for any
+    /// Makes a segment that a file backs an ordinary one: the file's pages become its only runs. Returns `false` for any
     /// other segment. The head is saved for the history afterwards, so that point needs no file either.
     async fn copy_file(&self, head: &mut SegmentHead) -> Result<bool, SegmentError> {
         let Self { writers, pool, client, id, .. } = *self;
@@ -308,8 +332,7 @@ impl<'a> Attempt<'a> {
             let _share = Image::share_for(client, head).await?;
             let FileCopy { image, digest } = stored.copy().await?;
             pool.check(&image).await?;
-            head.parts
-                .push(runs::write_run(client, id, image, &[], &writers.resources.sizes).await?);
+            head.parts.extend(runs::write_runs(client, id, image, &writers.resources.sizes).await?);
             head.file =
                 file_after(head).map(|file| SegmentFile { digest: Some(digest), ..*file }.into());
             Ok(true)

@@ -10,7 +10,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{job::Job, lead::Lead, turn::Ask};
-use crate::base::{KEPT_BY_TRANSACTION, SegmentError};
+use crate::{
+    base::{KEPT_BY_TRANSACTION, SegmentError},
+    pool::Lane,
+};
 
 /// Most scripts of one commit, unless more have waited for a transaction.
 const BATCH_MAX: usize = 64;
@@ -26,12 +29,9 @@ const SEGMENT_WAITERS_MAX: usize = WAITERS_MAX / 4;
 const LOOK: Duration = Duration::from_millis(250);
 
 /// One who waits for the writer.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most are scripts, and a box would cost each an allocation"
-)]
 pub(crate) enum Waiter {
-    Script(Job),
+    /// Boxed, because the channel of each writer has room for 32 from the start.
+    Script(Box<Job>),
     Transaction(Ask),
 }
 
@@ -46,6 +46,8 @@ pub(super) struct Queue {
     is_open: bool,
     /// True if the last batch had several scripts.
     was_shared: bool,
+    /// True if the last script was long. The next one of a load would waste its time among the short ones.
+    pub(super) is_loading: bool,
 }
 
 impl Queue {
@@ -57,6 +59,7 @@ impl Queue {
             asks: VecDeque::new(),
             is_open: false,
             was_shared: false,
+            is_loading: false,
         }
     }
 
@@ -81,12 +84,17 @@ impl Queue {
         {
             self.take(waiter);
         }
+        if self.is_loading
+            && let [only] = &mut self.batch[..]
+        {
+            only.lane = Lane::Long;
+        }
         self.is_open = true;
     }
 
     fn take(&mut self, waiter: Waiter) {
         match waiter {
-            Waiter::Script(job) => self.batch.push(job),
+            Waiter::Script(job) => self.batch.push(*job),
             Waiter::Transaction(ask) if self.asks.len() < SEGMENT_WAITERS_MAX => {
                 self.asks.push_back(ask)
             }
@@ -148,8 +156,8 @@ impl Queue {
                 Ok(Some(Waiter::Script(mut job))) => {
                     job.room = room.clone().try_acquire_owned().ok();
                     match job.room.is_some() && self.batch.len() < SEGMENT_WAITERS_MAX {
-                        true => self.batch.push(job),
-                        false => refuse(job),
+                        true => self.batch.push(*job),
+                        false => refuse(*job),
                     }
                 }
                 Ok(Some(waiter)) => self.take(waiter),

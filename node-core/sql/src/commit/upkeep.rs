@@ -6,12 +6,21 @@
 //! ```
 //! Commits go on while these tasks run. A new head here never changes the database.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::FutureExt as _;
-use tako_flatbuf::{ChangeOutcome, SegmentHead, SegmentPart};
+use tako_flatbuf::{ChangeOutcome, SegmentHead};
 use tako_node_core::{local::LocalNode, replication::QuorumClient};
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, timeout},
+};
 
 use super::Base;
 use crate::{
@@ -19,22 +28,23 @@ use crate::{
     resources::Resources,
     stored::{
         StoredHead, parts,
-        runs::{self, Load, Merge, Sizes},
+        runs::{self, Load, Merge, Merged, Sizes},
     },
     update::{Decision, Retry, Updated, WrittenHead, head_change, is_usable},
 };
 
-/// Runs with more bytes than this number of parts of full size are merged only by a task.
-const MERGED_AT_ONCE: u64 = 4;
+/// The pace of a writer whose commits come faster than folds, and its longest pause.
+const OVERDUE_BYTES_PER_MICRO: u64 = 1;
+const FOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Pause after a merge that failed.
 const MERGE_PAUSE: Duration = Duration::from_secs(60);
-/// Shortest time after the last script until the task of a segment ends.
-const IDLE: Duration = Duration::from_secs(10);
+/// Shortest time between two tries to delete dropped parts.
+const DELETION_PAUSE: Duration = Duration::from_secs(10);
 
 /// The tasks that work for one segment.
 #[derive(Default)]
 pub(crate) struct Upkeep {
-    merging: Option<(Merge, JoinHandle<Result<SegmentPart, SegmentError>>)>,
+    merging: Option<(Merge, JoinHandle<Result<Merged, SegmentError>>)>,
     /// Returns the numbers of the parts that are gone.
     deleting: Option<JoinHandle<Vec<u64>>>,
     /// No merge begins before this time.
@@ -46,7 +56,7 @@ pub(crate) struct Upkeep {
 
 /// The result of a task.
 pub(crate) enum TaskEnd {
-    Merge(Merge, Result<SegmentPart, SegmentError>),
+    Merge(Merge, Result<Merged, SegmentError>),
     Deletion(Vec<u64>),
 }
 
@@ -76,7 +86,7 @@ async fn merge_apart(
     client: Arc<QuorumClient>,
     id: SegmentId,
     sizes: Sizes,
-) -> Result<SegmentPart, SegmentError> {
+) -> Result<Merged, SegmentError> {
     let local = LocalNode::of(client.replica_client()).map(LocalNode::replica);
     let threads = local.map(|it| it.engine().snapshots().upkeep().clone()).unwrap_or_default();
     let merged = threads.run(async move { merge.run(&client, &id, &sizes).await }.boxed()).await;
@@ -100,15 +110,15 @@ pub(crate) struct Tidier<'a> {
 }
 
 impl Tidier<'_> {
-    /// Time to wait for the next script: until the first dropped part may be deleted, but at least [`IDLE`].
-    pub(crate) fn patience(self, base: Option<&Base>, upkeep: &Upkeep) -> Duration {
+    /// Time to wait for the next script: until the first dropped part may be deleted, or else `idle`.
+    pub(crate) fn patience(self, base: Option<&Base>, upkeep: &Upkeep, idle: Duration) -> Duration {
         // A crowded segment first merges the runs that it has kept.
         let base = base.filter(|_| upkeep.load == Load::Light);
         let dropped =
             base.iter().flat_map(|base| runs::waiting(&base.head)).map(|part| part.micros).min();
         let due = dropped.map(|since| since.saturating_add(self.resources.sizes.dropped_micros));
-        let left = due.map_or(0, |due| due.saturating_sub(self.client.clock().now_micros()));
-        IDLE.max(Duration::from_micros(left))
+        let left = due.map(|due| due.saturating_sub(self.client.clock().now_micros()));
+        left.map_or(idle, |left| DELETION_PAUSE.max(Duration::from_micros(left)))
     }
 
     /// Merges runs if there are too many, and begins to delete dropped parts that are due.
@@ -122,20 +132,28 @@ impl Tidier<'_> {
                 upkeep.deleting = Some(tokio::spawn(delete));
             }
         }
-        if upkeep.merge_after.is_some_and(|time| Instant::now() < time) {
-            return;
-        }
+        let may_merge = upkeep.merge_after.is_none_or(|time| time <= Instant::now());
         let busy = upkeep.merging.as_ref().map(|(merge, _)| merge);
-        let Some(merge) = Merge::of(head, &self.resources.sizes, upkeep.load, busy) else { return };
-        let is_long = merge.bytes() > MERGED_AT_ONCE * self.resources.sizes.part_bytes as u64;
-        let (sizes, merge_it) = (self.resources.sizes, merge.clone());
-        if !is_long && upkeep.merging.is_some() {
-            let made = merge_it.run(self.client, self.id, &sizes).await;
-            self.finish_merge(base, upkeep, merge, made).await;
-        } else if upkeep.merging.is_none() {
-            let (client, id) = (self.client.clone(), self.id.clone());
-            let task = tokio::spawn(merge_apart(merge_it, client, id, sizes));
-            upkeep.merging = Some((merge, task));
+        let sizes = self.resources.sizes.within_limits(self.client);
+        let overdue_bytes = runs::overdue_bytes(head, &sizes);
+        match Merge::of(head, &sizes, upkeep.load, busy).filter(|_| may_merge) {
+            Some(merge) if busy.is_some() => {
+                let made = Box::pin(merge.run(self.client, self.id, &sizes)).await;
+                self.finish_merge(base, upkeep, merge, made).await;
+            }
+            Some(merge) => {
+                let (client, id) = (self.client.clone(), self.id.clone());
+                let task = tokio::spawn(merge_apart(merge.clone(), client, id, sizes));
+                upkeep.merging = Some((merge, task));
+            }
+            None => {
+                let Some(bytes) = overdue_bytes else { return };
+                let pause =
+                    Duration::from_micros(bytes / OVERDUE_BYTES_PER_MICRO).min(FOLD_WAIT_MAX);
+                if let Ok(ended) = timeout(pause, upkeep.ended()).await {
+                    self.finish(base, upkeep, ended).await;
+                }
+            }
         }
     }
 
@@ -158,13 +176,13 @@ impl Tidier<'_> {
         let (TaskEnd::Merge(merge, Ok(made)), Some(Base { head, .. })) = (ended, base) else {
             return false;
         };
-        let is_usable = is_usable(made, self.client.clock().now_micros(), &self.resources.sizes);
-        let is_short = !made.is_index && !merge.drops_index();
-        is_usable && is_short && self.apply_merge(head, merge, *made).await
+        let is_usable =
+            is_usable(made.micros, self.client.clock().now_micros(), &self.resources.sizes);
+        is_usable && !merge.is_fold && self.apply_merge(head, merge, made).await
     }
 
     /// [`Merge::apply`], and keeps the list of dropped parts short.
-    async fn apply_merge(self, head: &mut SegmentHead, merge: &Merge, made: SegmentPart) -> bool {
+    async fn apply_merge(self, head: &mut SegmentHead, merge: &Merge, made: &Merged) -> bool {
         if !merge.apply(head, made, self.client.clock().now_micros()) {
             return false;
         }
@@ -199,7 +217,7 @@ impl Tidier<'_> {
         base: &mut Option<Base>,
         upkeep: &mut Upkeep,
         merge: Merge,
-        made: Result<SegmentPart, SegmentError>,
+        made: Result<Merged, SegmentError>,
     ) {
         let made = match made {
             Ok(made) => made,
@@ -211,11 +229,11 @@ impl Tidier<'_> {
                 );
             }
         };
-        let merge = &merge;
+        let (merge, made, was_sent) = (&merge, &made, &AtomicBool::new(false));
         let known = base.take().map(|Base { version, head, .. }| StoredHead { version, head });
         let update =
             self.resources.heads.update(self.client, self.id, Retry::Always).starting_with(known);
-        match update.run(|old| self.with_merge(old, merge, made)).await {
+        match update.run(|old| self.with_merge(old, merge, made, was_sent)).await {
             Ok(Updated {
                 written: Some(WrittenHead { replaced, version, head: Some(head) }),
                 ..
@@ -225,8 +243,8 @@ impl Tidier<'_> {
                         .await
                         .follow(self.id, replaced, Some(version))
                         .await;
-                    if merge.drops_index() {
-                        pool.lease_to_write(self.id).await.leave_parts(self.id).await;
+                    if merge.is_fold {
+                        pool.lease_to_write(self.id).await.leave_parts(self.id);
                     }
                 }
                 *base = Some(Base { version: Some(version), head, last: None });
@@ -242,21 +260,22 @@ impl Tidier<'_> {
         self,
         mut old: StoredHead,
         merge: &Merge,
-        made: SegmentPart,
+        made: &Merged,
+        was_sent: &AtomicBool,
     ) -> Result<Decision<Option<StoredHead>>, SegmentError> {
-        if !is_usable(&made, self.client.clock().now_micros(), &self.resources.sizes) {
+        if !is_usable(made.micros, self.client.clock().now_micros(), &self.resources.sizes) {
             // A scrub may be about to delete it.
             return Ok(Decision::Keep(None));
         }
-        if old.head.parts.iter().any(|part| part.id == made.id) {
-            // An earlier try did it, though its outcome was unknown.
-            return Ok(Decision::Keep(Some(old)));
-        }
         if !self.apply_merge(&mut old.head, merge, made).await {
-            // Another node merged these runs, or the whole segment was replaced.
-            let _ = parts::delete(self.client, self.id, made.id, made.is_index).await;
+            // Another node merged these runs, or the whole segment was replaced. Or a try with an unknown outcome has
+            // succeeded, and later shards may have taken over its leaves. Then only a scrub can judge them.
+            if !was_sent.load(Ordering::Relaxed) {
+                let _ = parts::delete_all(self.client, self.id, made.written.iter().copied()).await;
+            }
             return Ok(Decision::Keep(Some(old)));
         }
+        was_sent.store(true, Ordering::Relaxed);
         Ok(Decision::Write(old.head, None))
     }
 

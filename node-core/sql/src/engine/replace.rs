@@ -115,8 +115,7 @@ impl Engine {
             head.pages = image.pages.into_iter().collect();
             runs::spill(client, id, &mut head, &self.resources.sizes).await?;
         } else {
-            head.parts =
-                vec![runs::write_run(client, id, image, &[], &self.resources.sizes).await?];
+            head.parts = runs::write_runs(client, id, image, &self.resources.sizes).await?;
         }
         Ok(head)
     }
@@ -187,7 +186,8 @@ impl Engine {
             HeadChange::Replace(_, cause) => {
                 let head = new.cloned().unwrap_or_default();
                 let now = client.clock().now_micros();
-                if !head.parts.iter().all(|part| is_usable(part, now, &self.resources.sizes)) {
+                if !head.parts.iter().all(|part| is_usable(part.micros, now, &self.resources.sizes))
+                {
                     return Err(SegmentError::Unavailable(
                         "the upload took too long; retry".into(),
                     ));

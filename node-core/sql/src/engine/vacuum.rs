@@ -9,7 +9,7 @@ use std::{io::Write as _, sync::Arc};
 
 use tako_flatbuf::{Cause, Condition};
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{Program, Script, Statement};
+use tako_sqlite::{Program, Script, ScriptError, Statement};
 
 use super::{
     Engine,
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     base::{Answer, Rows, SegmentError, SegmentId, off_the_runtime},
-    stored::{Image, SqliteFile},
+    stored::{Image, SqliteFile, points::measure_for},
     update::Expected,
 };
 
@@ -43,7 +43,11 @@ impl Engine {
         if turn.head.page_count == 0 {
             return Ok(Answer { version: None, rows });
         }
-        let Script { time_millis, token, .. } = script;
+        let Script { time_millis, token, mut bounds, .. } = script;
+        measure_for(client, id, turn.head.history.as_deref(), &mut bounds).await?;
+        if let Some(refusal) = bounds.history_refusal() {
+            return Err(ScriptError::TooLarge(refusal).into());
+        }
         let copy =
             Script { is_copy: true, is_read_only: true, time_millis, token, ..Script::default() };
         let mut copy = self.reads.read(client, id, copy).await?;

@@ -46,11 +46,10 @@ impl BucketFiles<'_> {
             Err(SegmentError::FileReplaced) => return Ok(None),
             copied => copied?.image,
         };
-        let run =
-            runs::write_run(self.client, id, image, &[], &self.engine.resources.sizes).await?;
-        // No other head names the run, so it is deleted with this point.
-        head.dropped.push(runs::dropped(&run, run.micros));
-        (head.file, head.parts) = (file_after(&head), vec![run]);
+        let made = runs::write_runs(self.client, id, image, &self.engine.resources.sizes).await?;
+        // No other head names these runs, so they are deleted with this point.
+        head.dropped.extend(made.iter().map(|run| runs::dropped(run, run.micros)));
+        (head.file, head.parts) = (file_after(&head), made);
         parts::write_point(self.client, id, &head).await.map(Some)
     }
 

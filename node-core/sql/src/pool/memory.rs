@@ -2,19 +2,22 @@
 //!
 //! A script's need is unknown until it runs, so a thread measures the processes. Near the limit, the largest one ends
 //! after its present script, which only costs its open databases. Above the limit it is killed. It needs Linux's `/proc`.
+//!
+//! Far below the limit, processes keep all pages that they read. So a large database is scanned from memory if it fits.
 
 use std::{
     fs, io,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU8, Ordering},
     },
     thread::{self, Thread},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
 use tako_node_core::machine::SQL_PART;
+use tako_sqlite::Room;
 use tokio::process::Child;
 
 use super::Pool;
@@ -23,15 +26,28 @@ use super::Pool;
 const BYTES_PER_MILLI: u64 = 4 << 20;
 const LOOK_MILLIS_MIN: u64 = 4;
 const LOOK_MILLIS_MAX: u64 = 500;
+/// A large process that was not used for this time gives its memory to the others.
+const IDLE: Duration = Duration::from_secs(60);
 
 /// One SQL process. It is killed when this is dropped.
 pub(super) struct Process {
     child: Mutex<Child>,
     is_retired: AtomicBool,
     is_killed: AtomicBool,
+    room: AtomicU8,
+    used_at: Mutex<Instant>,
 }
 
 impl Process {
+    /// The room for the pages that it reads.
+    pub(super) fn room(&self) -> Room {
+        Room::from_number(self.room.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn note_use(&self) {
+        *self.used_at.lock() = Instant::now();
+    }
+
     /// True if it should end as soon as no request uses it.
     pub(super) fn is_retired(&self) -> bool {
         self.is_retired.load(Ordering::Relaxed)
@@ -57,8 +73,9 @@ pub(super) struct Processes {
 
 impl Processes {
     pub(super) fn add(&self, child: Child) -> Arc<Process> {
-        let (is_retired, is_killed) = Default::default();
-        let process = Arc::new(Process { child: Mutex::new(child), is_retired, is_killed });
+        let (is_retired, is_killed, room) = Default::default();
+        let (child, used_at) = (Mutex::new(child), Mutex::new(Instant::now()));
+        let process = Arc::new(Process { child, is_retired, is_killed, room, used_at });
         let mut all = self.all.lock();
         all.retain(|other| 0 < other.strong_count());
         all.push(Arc::downgrade(&process));
@@ -95,10 +112,19 @@ impl Pool {
         measured.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         let used: u64 = measured.iter().map(|(bytes, _)| bytes).sum();
         let room = memory.saturating_sub(private_bytes("self")?).max(memory / SQL_PART);
+        let for_pages = match used {
+            _ if used < room / 3 => Room::Ample,
+            _ if used < room / 2 => Room::Full,
+            _ => Room::Short,
+        };
         // The idle ones go first, so that a script is not killed for their sake.
         let mut kept = used;
         for (bytes, process) in &measured {
-            if room / 4 * 3 < kept || room < used {
+            process.room.store(for_pages as u8, Ordering::Relaxed);
+            let hoards = for_pages != Room::Ample
+                && room / 8 < *bytes
+                && IDLE < process.used_at.lock().elapsed();
+            if hoards || room / 4 * 3 < kept || room < used {
                 process.is_retired.store(true, Ordering::Relaxed);
                 kept -= bytes;
             }

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use tako_sqlite::{
-    Pages, ScriptError, take_packed,
+    Pages, ScriptError, put_packed, take_packed,
     worker::{
         BatchEnd, Kind, Order, Queried, Sessions, frame_head, put_pages, read_frame, serve,
         take_frame_head,
@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     base::{RowSender, SegmentError, SegmentId},
-    stored::{Image, PageReader},
+    stored::{ContentId, Fetched, Image, PageReader},
 };
 
 /// Most bytes of the databases that a process keeps open.
@@ -62,8 +62,11 @@ impl SessionKey {
 
 pub(super) struct Session {
     number: u64,
-    /// The version that its database is; `None` for a new segment, or while a commit is not settled.
+    /// The version that its database is; `None` for a new segment, while a commit is not settled, or if it must be
+    /// opened again.
     pub(super) version: Option<Version>,
+    /// The stored content that its database has; `None` if that is unknown, or while a commit is not settled.
+    pub(super) content: Option<ContentId>,
     pub(super) bytes: u64,
     page_bytes: u64,
     /// Provides the pages of a long database.
@@ -73,6 +76,19 @@ pub(super) struct Session {
 }
 
 impl Session {
+    /// The pages that it must forget to become this image; `None` if it cannot.
+    fn outdated_by(&self, image: &Image) -> Option<Vec<u32>> {
+        let opened = &self.reader.as_ref()?.image;
+        if self.content? == image.content? {
+            return Some(Vec::new());
+        }
+        let mut numbers = opened.difference(image)?;
+        numbers.extend(&self.changed);
+        numbers.sort_unstable();
+        numbers.dedup();
+        Some(numbers)
+    }
+
     /// Memory that is counted for it.
     pub(super) fn held_bytes(&self) -> u64 {
         self.bytes + self.changed_bytes()
@@ -172,7 +188,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Opens a database. Without `pages`, the process asks for each one when it needs it.
+    /// Opens a database. Without `pages`, the process asks for each one when it needs it, and keeps those of
+    /// an earlier version that are still right.
     pub(super) async fn open(
         &mut self,
         which: SessionKey,
@@ -181,18 +198,26 @@ impl Worker {
         pages: Option<Pages>,
     ) -> io::Result<()> {
         let is_partial = pages.is_none();
+        if let Some(session) = self.sessions.get_mut(&which).filter(|_| is_partial)
+            && let Some(outdated) = session.outdated_by(&image)
+        {
+            let order = Order::Renew { session: session.number, count: image.count, outdated };
+            (session.version, session.content) = (version, image.content);
+            (session.reader, session.changed) = (Some(PageReader::new(image)), HashSet::new());
+            return self.order(order, None).await;
+        }
         let bytes = if is_partial { PARTIAL_BYTES } else { image.bytes() };
         self.close(&which).await?;
         self.make_room(1, bytes).await?;
         self.last_number += 1;
         let number = self.last_number;
-        let (page_bytes, count) = (image.page_bytes, image.count);
+        let Image { page_bytes, count, content, .. } = image;
         let order = Order::Open { session: number, page_bytes, count, limits: LIMITS, is_partial };
         self.order(order, pages.as_ref().map(put_pages)).await?;
         self.used.push_back(which.clone());
         let reader = is_partial.then(|| PageReader::new(image));
         let (page_bytes, changed) = (page_bytes as u64, HashSet::new());
-        let session = Session { number, version, bytes, page_bytes, reader, changed };
+        let session = Session { number, version, content, bytes, page_bytes, reader, changed };
         self.sessions.insert(which.clone(), session);
         if is_partial {
             self.answer(&which).await?;
@@ -212,11 +237,11 @@ impl Worker {
     }
 
     pub(super) async fn close(&mut self, which: &SessionKey) -> io::Result<()> {
-        self.used.retain(|used| used != which);
-        match self.sessions.remove(which) {
-            Some(session) => self.order(Order::Close { session: session.number }, None).await,
-            None => Ok(()),
+        let Some(session) = self.sessions.remove(which) else { return Ok(()) };
+        if let Some(at) = self.used.iter().position(|used| used == which) {
+            self.used.remove(at);
         }
+        self.order(Order::Close { session: session.number }, None).await
     }
 
     pub(super) async fn close_all(&mut self) -> io::Result<()> {
@@ -234,6 +259,7 @@ impl Worker {
     /// The number of a session, which is now the last one used.
     pub(super) fn using(&mut self, which: &SessionKey) -> io::Result<u64> {
         let session = self.sessions.get(which).ok_or(io::ErrorKind::NotFound)?.number;
+        self.process.iter().for_each(|process| process.note_use());
         if self.used.back() != Some(which) {
             self.used.retain(|used| used != which);
             self.used.push_back(which.clone());
@@ -254,7 +280,14 @@ impl Worker {
                 return Err(io::ErrorKind::InvalidData.into());
             };
             let (kind, content) = match reader.read(number).await {
-                Ok(pages) => (Kind::Pages, put_pages(&pages)),
+                Ok(Fetched::Plain(pages)) => (Kind::Pages, put_pages(&pages)),
+                Ok(Fetched::Packed(pages)) => {
+                    let room =
+                        self.process.as_ref().map(|process| process.room()).unwrap_or_default();
+                    let mut content = vec![room as u8];
+                    put_packed(&mut content, reader.image.page_bytes, reader.image.count, &pages);
+                    (Kind::Packed, content.into())
+                }
                 Err(error) => {
                     self.failure = Some(error);
                     (Kind::Json, Bytes::new())

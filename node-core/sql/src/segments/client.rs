@@ -5,7 +5,9 @@ use std::{sync::Arc, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::json;
 use tako_node_core::{client::Client, replication::QuorumClient};
-use tako_sqlite::{Format, ItemKind, Script, SqlValue, Value, ValueRef, items};
+use tako_sqlite::{
+    Format, ItemKind, Script, SqlValue, VACUUM_MILLIS, Value, ValueRef, is_vacuum, items,
+};
 
 use super::Segments;
 use crate::{
@@ -85,14 +87,8 @@ impl Query {
         };
         let params = self.params.into_iter().map(param).collect::<Result<_, _>>()?;
         let Self { sql, key, .. } = self;
-        Ok(Script {
-            sql,
-            params,
-            key,
-            format: Format::Items,
-            time_millis: SCRIPT_MILLIS,
-            ..Script::default()
-        })
+        let time_millis = if is_vacuum(&sql) { VACUUM_MILLIS } else { SCRIPT_MILLIS };
+        Ok(Script { sql, params, key, format: Format::Items, time_millis, ..Script::default() })
     }
 }
 

@@ -68,9 +68,14 @@ pub(crate) enum ContentId {
 impl ContentId {
     pub(crate) fn of(version: Option<Version>, head: &SegmentHead) -> Self {
         match version.filter(|_| !head.is_deleted()) {
-            Some(_) => Self::Of { life: head.life, last_commit: head.writers.first().copied() },
+            Some(_) => Self::in_head(head),
             None => Self::Missing,
         }
+    }
+
+    /// The content of a segment that exists.
+    pub(crate) fn in_head(head: &SegmentHead) -> Self {
+        Self::Of { life: head.life, last_commit: head.writers.first().copied() }
     }
 }
 
@@ -91,10 +96,7 @@ pub(crate) fn apply(
             page = overlay(&older, &page);
         }
         if is_worn(&page, page_bytes) {
-            page = match shorten_patch(&page, page_bytes) {
-                Some(patch) => patch,
-                None => pack(&unpack_page(number, &page, page_bytes)?)?,
-            };
+            page = renew(number, &page, page_bytes)?;
         }
         merged.push((number, page));
     }
@@ -109,6 +111,12 @@ pub(crate) fn apply(
 /// True if a stored page has so many changes that compressing it anew saves room.
 pub(crate) fn is_worn(packed: &[u8], page_bytes: usize) -> bool {
     page_bytes / 2 < change_bytes(packed)
+}
+
+/// A shorter form of a page or a patch that is worn.
+pub(super) fn renew(number: u32, packed: &[u8], page_bytes: usize) -> Result<Bytes, SegmentError> {
+    shorten_patch(packed, page_bytes)
+        .map_or_else(|| pack(&unpack_page(number, packed, page_bytes)?), Ok)
 }
 
 /// Compresses a page.

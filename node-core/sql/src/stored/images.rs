@@ -11,6 +11,7 @@ use tako_types::Version;
 use super::{
     backing_file::{BackingFile, FileReader},
     image::Image,
+    open_run::SharedRuns,
     sqlite_file::SqliteFile,
 };
 use crate::{
@@ -21,11 +22,12 @@ use crate::{
 /// Opens [`Image`]s.
 pub(crate) struct Images {
     files: Arc<dyn FileReader>,
+    runs: SharedRuns,
 }
 
 impl Images {
     pub(crate) fn new(files: Arc<dyn FileReader>) -> Self {
-        Self { files }
+        Self { files, runs: SharedRuns::default() }
     }
 
     /// The file that has the pages of a head; `None` for an ordinary segment.
@@ -48,7 +50,7 @@ impl Images {
     ) -> Result<Option<Image>, SegmentError> {
         match self.backing_file(client, id, head) {
             Some(file) => Image::of_backing_file(head, file).map(Some),
-            None => Image::of_parts(client, id, head).await,
+            None => Image::of_parts(client, id, head, &self.runs).await,
         }
     }
 

@@ -1,38 +1,29 @@
-//! Holds the large writes of a segment back while this node's journal is crowded, until steps have made room.
+//! Holds the large writes of a segment back while a replica's journal is crowded, until steps have made room.
 //!
-//! A load or a merge writes pages faster than steps store them. The node slows only plain writes down, and parts are
-//! conditional ones. They wait here, earlier than plain writes do, so values and short commits keep their speed.
+//! A load or a merge writes pages faster than steps store them. Replicas slow down all writes near the end of their
+//! journals. Large ones wait here before that, so values and short commits keep their speed.
 //!
-//! Invariant: a part waits only if a step of its own partition can end the wait.
+//! Invariant: pages wait only if a step of their own partition can end the wait.
 
 use std::time::Duration;
 
-use tako_node_core::{local::LocalNode, replication::QuorumClient};
+use tako_node_core::replication::QuorumClient;
 use tokio::time::{Instant, sleep};
 
+use super::replicas::are_crowded;
 use crate::base::SegmentId;
 
-/// Share of the journal from which parts wait. From one half on, steps follow each other without a pause.
-const CROWDED_PART: f64 = 2.0 / 3.0;
-/// A partition with fewer bytes in the journal is not the cause of the crowding.
-const BACKLOG_BYTES_MIN: u64 = 4 << 20;
-/// Longest wait of one part, so that its script still ends before the caller gives up.
+/// Shorter writes do not ask.
+const LARGE_BYTES: usize = 256 << 10;
+/// Longest wait of one write, so that its script still ends before the caller gives up.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Waits before a part of a large write. It does not wait at a proxy, or while the object store is away.
-pub(super) async fn wait_for_room(client: &QuorumClient, id: &SegmentId) {
-    let Some(replica) = LocalNode::of(client.replica_client()).map(LocalNode::replica) else {
-        return;
-    };
-    let partition = id.key().partition(client.replica_client().config.current().partitions_log2());
-    let (engine, until) = (replica.engine(), Instant::now() + WAIT_MAX);
-    while CROWDED_PART < engine.uncovered_part()
-        && BACKLOG_BYTES_MIN < engine.partition_status(partition).uncovered_bytes
-        && replica.store_fault().is_none()
-        && Instant::now() < until
-    {
-        sleep(LOOK_EVERY).await;
+/// Waits before so many bytes of pages are written.
+pub(super) async fn wait_for_room(client: &QuorumClient, id: &SegmentId, bytes: usize) {
+    let until = Instant::now() + WAIT_MAX;
+    while LARGE_BYTES < bytes && Instant::now() < until && are_crowded(client, id).await {
+        sleep(ASK_EVERY).await;
     }
 }
 
@@ -53,7 +44,7 @@ mod tests {
         stored::{
             Image,
             head::pack,
-            runs::{Sizes, write_run},
+            runs::{Sizes, write_runs},
         },
         testing::{shop, start_node_with},
     };
@@ -74,7 +65,7 @@ mod tests {
         // Each run has 2 MiB, and all together are twice the journal.
         for run in 0..64 {
             let image = Image::new(&head, (1..=512).map(|number| (number, page.clone())).collect());
-            let written = write_run(&node.serving, &shop(), image, &[], &Sizes::default()).await;
+            let written = write_runs(&node.serving, &shop(), image, &Sizes::default()).await;
             assert_eq!(written.err().map(|error| error.to_string()), None, "run {run}");
         }
         node.stop().await;

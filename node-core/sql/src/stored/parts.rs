@@ -88,6 +88,16 @@ pub(crate) async fn write_index(
     write_part(client, id, index.encode(), SEGMENT_INDEX_FLAG).await
 }
 
+/// Writes an index without pages, by which a head drops many parts at once.
+pub(crate) async fn write_list(
+    client: &QuorumClient,
+    id: &SegmentId,
+    parts: &[u64],
+) -> Result<u64, SegmentError> {
+    let parts = parts.iter().map(|part| (*part, Vec::new())).collect();
+    write_index(client, id, &SegmentIndex { parts, ..SegmentIndex::default() }).await
+}
+
 /// Writes a point of the history, or a list of points. Returns its number, once a majority holds it.
 pub(crate) async fn write_point(
     client: &QuorumClient,

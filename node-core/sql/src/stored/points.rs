@@ -16,6 +16,7 @@
 mod expire;
 mod find;
 mod rewrite;
+mod size;
 
 use tako_flatbuf::{Cause, SegmentHead, SegmentHistory, SegmentPoint};
 use tako_node_core::replication::QuorumClient;
@@ -26,11 +27,12 @@ pub(crate) use self::{
     expire::{Leftovers, expire, expiry_limit, is_due, next_expiry},
     find::{check_reach, has_past, head_at, list, load_at, oldest_point, without_lost_file},
     rewrite::{points_of_files, replace_point},
+    size::measure_for,
 };
 use super::{head::StoredHead, parts};
 use crate::{
     base::{SECOND, SegmentError, SegmentId, check_mark_name, history_window},
-    stored::runs::{Sizes, dropped},
+    stored::runs::{Sizes, dropped, stored_bytes},
 };
 
 /// Most marks of a segment. Each commit writes them again.
@@ -81,9 +83,11 @@ pub(crate) async fn keep_past(
         let own = SegmentHistory { since_micros, cause, ..SegmentHistory::default() };
         let saved = SegmentHead { history: Some(own.into()), ..head.clone() };
         let number = parts::write_point(client, id, &saved).await?;
+        let bytes = size::of_point(&saved) + size::of_dropped(client, &history);
+        history.dropped_bytes = 0;
         head.dropped.clear();
         let point =
-            SegmentPoint { id: number, level: 0, cause, since_micros, until_micros: micros };
+            SegmentPoint { id: number, level: 0, cause, since_micros, until_micros: micros, bytes };
         history.points.push(point);
         shorten(client, id, &mut history.points, sizes.listed_points).await?;
     }
@@ -103,6 +107,9 @@ pub(crate) async fn take_over(
     keep_past(client, id, version, &mut old, cause, sizes).await?;
     let now = client.clock().now_micros();
     old.dropped.extend(old.parts.iter().map(|part| dropped(part, now)));
+    if let Some(history) = &mut old.history {
+        history.dropped_bytes += stored_bytes(&old.parts);
+    }
     (head.history, head.dropped) = (old.history, old.dropped);
     Ok(())
 }
@@ -118,11 +125,12 @@ async fn shorten(
         && let [first, .., last] = points[start..]
         && first.level == last.level
     {
+        let bytes = points[start..].iter().map(|point| point.bytes).sum();
         let list = SegmentHistory { points: points.split_off(start), ..SegmentHistory::default() };
         let list = SegmentHead { history: Some(list.into()), ..SegmentHead::default() };
         let id = parts::write_point(client, id, &list).await?;
         let (level, until_micros) = (first.level + 1, last.until_micros);
-        points.push(SegmentPoint { id, level, until_micros, ..first });
+        points.push(SegmentPoint { id, level, until_micros, bytes, ..first });
     }
     Ok(())
 }

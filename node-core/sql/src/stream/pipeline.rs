@@ -1,9 +1,14 @@
 //! One request of a stream, and its result.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
-use tako_sqlite::{Bounds, ConnectionState, Statement, StatementKind, StatementResult};
+use tako_sqlite::{
+    Bounds, ConnectionState, Statement, StatementKind, StatementResult, VACUUM_MILLIS, is_vacuum,
+};
 use tako_types::NodeId;
 
+use super::REQUEST_TIME;
 use crate::base::StreamError;
 
 /// All that the client keeps of its stream between two requests.
@@ -163,6 +168,19 @@ impl Step {
 }
 
 impl Pipeline {
+    /// Time that all its steps may take.
+    pub(crate) fn time_limit(&self) -> Duration {
+        match &self.steps[..] {
+            [Step { action: Action::Run(only), .. }, rest @ ..]
+                if is_vacuum(&only.sql)
+                    && rest.iter().all(|it| !matches!(it.action, Action::Run(_))) =>
+            {
+                Duration::from_millis(VACUUM_MILLIS)
+            }
+            _ => REQUEST_TIME,
+        }
+    }
+
     /// False if it has no transaction and no statement, such as a request that only closes the stream.
     pub(crate) fn needs_node(&self) -> bool {
         let needs = |step: &Step| matches!(step.action, Action::Run(_) | Action::End(_));

@@ -15,7 +15,7 @@ use tako_sqlite::{
 use tokio::time::Instant;
 
 use super::{
-    REQUEST_TIME, Streams, lone_pragma,
+    Streams, lone_pragma,
     pipeline::{Action, Baton, Pipeline, PipelineResult, Step, StepResult},
     transaction::{After, Context, Transaction, is_short},
 };
@@ -70,7 +70,7 @@ impl<'a> Run<'a> {
             has_committed: false,
             follows_keys_off: false,
             alone_until: 0,
-            ends: Instant::now() + REQUEST_TIME,
+            ends: Instant::now() + pipeline.time_limit(),
         }
     }
 

@@ -22,7 +22,7 @@ use crate::{
     commit::Turn,
     engine::Engine,
     pool::{Private, PrivateRequest, Ran},
-    stored::{ContentId, StoredHead, load},
+    stored::{ContentId, StoredHead, load, points::measure_for},
 };
 
 /// Time limit with the turn and without a request, while others wait.
@@ -220,12 +220,14 @@ impl Transaction {
             return Err(SegmentError::NotCreated.into());
         }
         let left = self.ends.saturating_duration_since(Instant::now()).as_millis() as u64;
-        let script = Script {
+        let mut script = Script {
             is_read_only: self.turn.is_none()
                 || context.engine.resources.is_cold(context.client, context.id),
             time_millis: script.time_millis.min(left),
             ..script.clone()
         };
+        let history = self.turn.as_ref().and_then(|turn| turn.head.history.as_deref());
+        measure_for(context.client, context.id, history, &mut script.bounds).await?;
         Ok(self.session.insert(session).step(script, opening).await?)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A head takes a new part only while that is young, because scrubs delete old parts that nothing names (`collect.rs`).
 
-use tako_flatbuf::{ChangeOutcome, Condition, Record, RecordHead, SegmentHead, SegmentPart};
+use tako_flatbuf::{ChangeOutcome, Condition, Record, RecordHead, SegmentHead};
 use tako_node_core::replication::{Change, QuorumClient};
 use tako_types::{DELETED_SEGMENT_EXPIRY, Kind, Version};
 
@@ -11,9 +11,9 @@ use crate::{
     stored::{parts, runs::Sizes},
 };
 
-/// True if a head may still get this part, which was made some time ago.
-pub(crate) fn is_usable(part: &SegmentPart, now_micros: u64, sizes: &Sizes) -> bool {
-    now_micros < part.micros.saturating_add(sizes.orphan_micros / 2)
+/// True if a head may still get a part that was made at this time.
+pub(crate) fn is_usable(made_micros: u64, now_micros: u64, sizes: &Sizes) -> bool {
+    now_micros < made_micros.saturating_add(sizes.orphan_micros / 2)
 }
 
 /// The conditional write that replaces the head of this version. `now_micros` is the time at which its new parts
@@ -25,7 +25,7 @@ pub(crate) fn head_change(
     now_micros: u64,
     sizes: &Sizes,
 ) -> Change {
-    let young = head.parts.iter().filter(|part| is_usable(part, now_micros, sizes));
+    let young = head.parts.iter().filter(|part| is_usable(part.micros, now_micros, sizes));
     let until = young.map(|part| part.micros.saturating_add(sizes.orphan_micros / 4 * 3)).min();
     change_of_head(id, version, head).until(until)
 }

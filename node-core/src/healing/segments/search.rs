@@ -1,6 +1,6 @@
 //! Looks for the parts of one segment: on this node, in its snapshot, and at the other replicas.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -22,6 +22,8 @@ pub(super) struct Search<'a> {
     deletions: KeyMap<Record>,
     /// The results of [`Self::check_run`], because many points name the same run.
     runs: HashMap<u64, Option<Vec<Record>>>,
+    /// The parts that the stored head names, also through its indexes; `None` until they are needed.
+    stored_parts: Option<HashSet<u64>>,
 }
 
 impl Mender<'_> {
@@ -79,7 +81,7 @@ impl<'a> Search<'a> {
     ) -> Result<Self, RpcError> {
         let stored = mender.in_snapshot(&newest.key()).await?;
         let stored = stored.and_then(|record| Some((record.version(), head_in(&record)?)));
-        Ok(Self { mender, newest, stored, deletions, runs: HashMap::new() })
+        Ok(Self { mender, newest, stored, deletions, runs: HashMap::new(), stored_parts: None })
     }
 
     /// The segment's id, for messages.
@@ -127,9 +129,7 @@ impl<'a> Search<'a> {
     }
 
     /// [`Self::pages_to_revive`] for one run.
-    async fn check_run(&self, run: &SegmentPart) -> Result<Option<Vec<Record>>, RpcError> {
-        let mut stored_runs = self.stored.iter().flat_map(|(_, head)| &head.parts);
-        let is_stored = stored_runs.any(|stored| stored.id == run.id);
+    async fn check_run(&mut self, run: &SegmentPart) -> Result<Option<Vec<Record>>, RpcError> {
         let (mut revived, mut ids) = (Vec::new(), vec![run.id]);
         if run.is_index {
             let Some(index) = self.value(run.id, &mut revived).await? else { return Ok(None) };
@@ -138,13 +138,32 @@ impl<'a> Search<'a> {
             ids = leaves.into_iter().map(|(id, _)| id).collect();
         }
         for id in ids {
-            // A stored run may have gigabytes, so it is not read.
-            let needs_look = !is_stored || self.is_deleted_since_step(id).await?;
+            // Stored parts may have gigabytes, so they are not read. A new index takes most of them over.
+            let needs_look =
+                !self.is_stored_part(id).await? || self.is_deleted_since_step(id).await?;
             if needs_look && self.value(id, &mut revived).await?.is_none() {
                 return Ok(None);
             }
         }
         Ok(Some(revived))
+    }
+
+    async fn is_stored_part(&mut self, id: u64) -> Result<bool, RpcError> {
+        if self.stored_parts.is_none() {
+            let runs = self.stored.as_ref().map_or(&[][..], |(_, head)| &head.parts);
+            let mut parts = HashSet::new();
+            for run in runs {
+                parts.insert(run.id);
+                if run.is_index
+                    && let Some(index) = self.mender.in_snapshot(&self.part_key(run.id)).await?
+                {
+                    let leaves = SegmentIndex::decode(&index.value()).unwrap_or_default().parts;
+                    parts.extend(leaves.into_iter().map(|(leaf, _)| leaf));
+                }
+            }
+            self.stored_parts = Some(parts);
+        }
+        Ok(self.stored_parts.as_ref().is_some_and(|parts| parts.contains(&id)))
     }
 
     async fn is_deleted_since_step(&self, id: u64) -> Result<bool, RpcError> {

@@ -48,6 +48,7 @@ fn standing(noted: Option<u64>, covered: u64) -> Standing {
         voting: true,
         coverage: vec![(NodeId::new("n1"), FOLDER, Lsn(covered))],
         has_log: false,
+        is_crowded: false,
     };
     Standing {
         cluster: Some(ClusterId(1)),

@@ -150,6 +150,7 @@ impl Service for Slow {
                 voting: true,
                 coverage: Vec::new(),
                 has_log: false,
+                is_crowded: false,
             };
             let (state, partitions) = (NodeState::Serving, vec![row]);
             let more = from.0 < 60;

@@ -44,6 +44,9 @@ pub(super) struct SignedArgs {
     /// Refuse writes that make the database larger than this, such as 100MiB
     #[arg(long, value_name = "SIZE", requires = "key", value_parser = parse_size)]
     quota: Option<u64>,
+    /// Refuse writes while the database's history takes more than this, such as 1GiB
+    #[arg(long, value_name = "SIZE", requires = "key", value_parser = parse_size)]
+    history_quota: Option<u64>,
     /// Refuse a write that would create the database
     #[arg(long, requires = "key")]
     no_create: bool,
@@ -145,7 +148,7 @@ fn with_key(text: &str, name: &str, item: &dyn Fn(&str) -> String) -> Option<Str
 }
 
 fn sign(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
-    let SignedArgs { database, expires, quota, no_create, .. } = &args.signed;
+    let SignedArgs { database, expires, quota, history_quota, no_create, .. } = &args.signed;
     let database = database.clone().unwrap_or_default();
     SegmentId::new(database.as_bytes())
         .map_err(|error| Failure::invalid(format!("--database: {error}")))?;
@@ -161,6 +164,7 @@ fn sign(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
         exp: SystemClock.now_micros().div_ceil(1_000_000).saturating_add(expires.as_secs()).into(),
         nbf: None,
         quota_bytes: *quota,
+        history_quota_bytes: *history_quota,
         create: no_create.then_some(false),
     };
     let wrong = |why: String| Failure::invalid(format!("{}: {why}", path.display()));

@@ -174,4 +174,6 @@ pub struct PartitionStanding {
     pub coverage: Vec<(NodeId, Incarnation, Lsn)>,
     /// True if the log may hold writes on top of `step`.
     pub has_log: bool,
+    /// True if large writes should wait for a step, because the journal is filling up. Older releases never say so.
+    pub is_crowded: bool,
 }

@@ -43,6 +43,7 @@ impl Session {
             !script.is_read_only
                 && script.ignores_foreign_keys == first.ignores_foreign_keys
                 && script.bounds.quota_bytes == first.bounds.quota_bytes
+                && script.bounds.history_quota_bytes == first.bounds.history_quota_bytes
                 // It may lift the quota for its commit.
                 && (script.key.is_none() || script.bounds.quota_bytes.is_none())
                 && !self.may_count(&script.sql)

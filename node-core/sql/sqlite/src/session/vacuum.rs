@@ -5,23 +5,31 @@ use std::{io, os::unix::fs::FileExt as _, sync::Arc};
 use super::{Failure, Script, ScriptError, Session, failure::unsent, text::is_plain_vacuum};
 use crate::{output::PIECE_BYTES, split, vfs};
 
+/// The time limit of `VACUUM`. Unlike other work, it cannot be split into shorter scripts.
+pub const VACUUM_MILLIS: u64 = 3_600_000;
+
 impl Script {
     /// True if its only statement is `VACUUM`.
     #[must_use]
     pub fn is_vacuum(&self) -> bool {
-        /// Longer texts are not split here, so that other scripts pay nothing.
-        const BYTES_MAX: usize = 1 << 10;
         let sql = match self.program.as_deref().map(|it| (&it.statements[..], it.is_transaction)) {
             None => &self.sql,
             Some(([only], false)) if !only.is_described => &only.sql,
             Some(_) => return false,
         };
-        let has_the_word =
-            || sql.as_bytes().windows(6).any(|it| it.eq_ignore_ascii_case(b"vacuum"));
-        sql.len() <= BYTES_MAX
-            && has_the_word()
-            && matches!(split(sql)[..], [only] if is_plain_vacuum(only))
+        is_vacuum(sql)
     }
+}
+
+/// True if the only statement of this text is `VACUUM`.
+#[must_use]
+pub fn is_vacuum(sql: &str) -> bool {
+    /// Longer texts are not split here, so that other scripts pay nothing.
+    const BYTES_MAX: usize = 1 << 10;
+    let has_the_word = || sql.as_bytes().windows(6).any(|it| it.eq_ignore_ascii_case(b"vacuum"));
+    sql.len() <= BYTES_MAX
+        && has_the_word()
+        && matches!(split(sql)[..], [only] if is_plain_vacuum(only))
 }
 
 impl Session {

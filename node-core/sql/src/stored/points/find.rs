@@ -7,7 +7,7 @@ use tako_node_core::replication::QuorumClient;
 use tako_sqlite::Moment;
 use tako_types::Version;
 
-use super::history_of;
+use super::{history_of, size};
 use crate::{
     base::{SegmentError, SegmentId, history_window},
     stored::{
@@ -29,6 +29,8 @@ pub struct HistoryPage {
     pub has_more: bool,
     /// The marks with their times, the newest first.
     pub marks: Vec<(String, u64)>,
+    /// Bytes that the whole history takes besides the present content.
+    pub bytes: u64,
 }
 
 /// One content of a segment.
@@ -207,10 +209,11 @@ pub(crate) async fn list(
     let StoredHead { version, head } = load_stored(client, id).await?;
     let in_window = earliest(client)?;
     let history = history_of(version.ok_or(SegmentError::NotFound)?, &head);
-    let SegmentHistory { since_micros, cause, horizon_micros, mut points, mut marks } = history;
+    let bytes = size::bytes(client, id, &history).await?;
+    let SegmentHistory { since_micros, cause, horizon_micros, mut points, mut marks, .. } = history;
     let earliest_micros = told(client, in_window.max(horizon_micros));
     let until_micros = client.clock().now_micros().max(since_micros) + 1;
-    points.push(SegmentPoint { id: 0, level: 0, cause, since_micros, until_micros });
+    points.push(SegmentPoint { id: 0, level: 0, cause, since_micros, until_micros, bytes: 0 });
     let mut entries = Vec::new();
     while entries.len() <= limit
         && let Some(point) = points.pop().filter(|it| earliest_micros < it.until_micros)
@@ -231,5 +234,5 @@ pub(crate) async fn list(
     entries.truncate(limit);
     marks.retain(|mark| earliest_micros <= mark.1);
     marks.reverse();
-    Ok(HistoryPage { earliest_micros, entries, has_more, marks })
+    Ok(HistoryPage { earliest_micros, entries, has_more, marks, bytes })
 }
