@@ -18,9 +18,12 @@ from harness.measurements import (
     history,
     idle,
     kumofs,
+    large,
     listings,
     memory,
+    million,
     moving,
+    nodes,
     reports,
     scaling,
     scenario,
@@ -35,8 +38,8 @@ from harness.measurements import (
 )
 
 OF_VALUES = [compare, cluster, kumofs, listings, watchers, idle, tracing]
-OF_SIZES = [working_set, beyond_disk, growth, memory]
-OF_SQL = [sql, transactions, reports, segments, history, files]
+OF_SIZES = [working_set, beyond_disk, growth, memory, nodes]
+OF_SQL = [sql, transactions, reports, segments, history, files, large, million]
 OF_FAULTS_AND_MOVES = [scenario, scaling, moving, zones, soak]
 MEASUREMENTS: dict[str, ModuleType] = {
     module.__name__.rpartition(".")[2].replace("_", "-"): module

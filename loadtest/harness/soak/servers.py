@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from harness import peers, system
-from harness.cluster import Settings, configure, coordinated_by, deployment, numbered_nodes
-from harness.workspace import Process, Workspace, free_address
+from harness import system
+from harness.cluster import Settings
+from harness.over_minio import ClusterOverMinio
+from harness.workspace import Workspace
 
 MEMORY_MIB = 256
 RESTARTED = "n3"
@@ -21,41 +22,10 @@ RESTARTED = "n3"
 Fault = Callable[[], contextlib.AbstractContextManager[None]]
 
 
-class Servers:
+class Servers(ClusterOverMinio):
     def __init__(self, workspace: Workspace, settings: Settings, logs: Path) -> None:
-        self.workspace, self.logs = workspace, logs
-        self.minio = peers.Minio(workspace, [workspace.folder / "drive"])
-        self.store_folder = workspace.folder / "drive/tako/soak"
-        self.nodes = {node.id: node for node in numbered_nodes([1, 2, 3])}
-        self.proxy, coordinator = free_address(), free_address()
-        self.http = {"c1": coordinator, "p1": self.proxy} | {it.id: it.http for it in self.nodes.values()}
         # Scrubs expire the history of segments whose writer was restarted.
-        placed = deployment(list(self.nodes.values())) | {"background_healing_interval": "15m"}
-        layout = {**coordinated_by(coordinator), "deployments": {"d": placed}}
-        file = configure(workspace, "cluster", {**layout, "store": "s3://tako/soak", **settings})
-        member = ["--coordinator", coordinator, "--memory", f"{MEMORY_MIB}MiB"]
-        self.commands: dict[str, list[object]] = {
-            "c1": ["coordinator", "--config", file],
-            **{name: ["node", *member] for name in self.nodes},
-            "p1": ["proxy", *member, "--port", self.proxy.port],
-        }
-        self.processes: dict[str, Process] = {}
-        for name in self.commands:
-            self.start(name)
-        self.processes["p1"].wait_for_answer(self.proxy, "/readyz?replicas=all")
-
-    def var(self, name: str) -> Path:
-        return self.workspace.folder / name
-
-    def start(self, name: str) -> None:
-        command = [self.workspace.programs.tako(), *self.commands[name], "--id", name]
-        places = ["--var", self.var(name), "--log-file", self.logs / f"{name}.log"]
-        self.processes[name] = self.workspace.start(name, *command, *places, variables=self.minio.variables())
-
-    def expect_all_running(self) -> None:
-        for process in (self.minio.process, *self.processes.values()):
-            if not process.is_running():
-                raise process.failure(f"it ended by itself, with exit code {process.child.returncode}")
+        super().__init__(workspace, settings, MEMORY_MIB, logs, {"background_healing_interval": "15m"})
 
     @contextlib.contextmanager
     def frozen(self, name: str) -> Iterator[None]:
