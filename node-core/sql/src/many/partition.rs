@@ -46,6 +46,10 @@ pub(crate) struct PartitionTask {
 
 /// The work for each segment.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "there is one for each partition, and most are scripts"
+)]
 pub(super) enum Work {
     Run(Script),
     /// Finds its length.
