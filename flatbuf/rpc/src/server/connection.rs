@@ -94,6 +94,17 @@ struct ServedConnection<S: ?Sized> {
     options: ServeOptions,
 }
 
+/// The time after which a call is given up.
+fn deadline(head: &CallHead, class: RequestClass, call_max: Duration) -> Duration {
+    /// A client's own request may take long, such as `VACUUM` or the check of a large upload.
+    const FORWARDED_MAX: Duration = Duration::from_secs(2 * 3_600);
+    let longest = if class == RequestClass::Forwarded { FORWARDED_MAX } else { call_max };
+    match head.deadline_ms {
+        0 => call_max,
+        ms => Duration::from_millis(ms.into()).min(longest),
+    }
+}
+
 impl<S: Service + ?Sized> ServedConnection<S> {
     /// Reads the first frame, which must be a Hello, and returns the caller if the service accepts
     /// it.
@@ -114,7 +125,7 @@ impl<S: Service + ?Sized> ServedConnection<S> {
             }
         };
         let caller = Arc::new(Caller { node, address });
-        let deadline = self.deadline(&head);
+        let deadline = deadline(&head, request.class(), self.options.call_max);
         let answer = timeout(deadline, self.service.call(&caller, &head, request)).await;
         let answer = answer.unwrap_or_else(|_| Err(RpcError::deadline()));
         let accepted = answer.is_ok();
@@ -183,7 +194,7 @@ impl<S: Service + ?Sized> ServedConnection<S> {
         };
         // A forwarded request waits for other transfers, so it takes a share of an earlier stage itself.
         let share = (request.class() != RequestClass::Forwarded).then_some(received.share);
-        let deadline = self.deadline(&head);
+        let deadline = deadline(&head, request.class(), self.options.call_max);
         let (service, caller) = (Arc::clone(&self.service), Arc::clone(caller));
         let mut call: CallFuture =
             Box::pin(async move { service.call(&caller, &head, request).await });
@@ -203,13 +214,6 @@ impl<S: Service + ?Sized> ServedConnection<S> {
             send(&outbox, &metrics, id, &answer, Some(slot));
         });
         Ok(())
-    }
-
-    fn deadline(&self, head: &CallHead) -> Duration {
-        match head.deadline_ms {
-            0 => self.options.call_max,
-            ms => Duration::from_millis(ms.into()).min(self.options.call_max),
-        }
     }
 
     fn count(&self, end: &ReadEnd, address: &str) {
@@ -254,5 +258,22 @@ fn send(
     if let Ok(frame) = frame {
         // The outbox is closed only after the connection has ended.
         let _closed = outbox.push_answer(Outgoing { id, frame, permit });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_forwarded_request_outlasts_the_longest_call() {
+        let seconds = |deadline_ms, request: Request| {
+            let head = CallHead { deadline_ms, ..CallHead::default() };
+            deadline(&head, request.class(), Duration::from_secs(60)).as_secs()
+        };
+        let partition = tako_types::PartitionId(0);
+        let script = || Request::Segment { partition, call: "{}".into(), body: "".into() };
+        assert_eq!([0, 5_000, 3_600_000].map(|ms| seconds(ms, script())), [60, 5, 3_600]);
+        assert_eq!(seconds(3_600_000, Request::Standing { from: partition }), 60);
     }
 }

@@ -79,7 +79,7 @@ pub struct ServeOptions {
     pub frame_max: Duration,
     /// Longest time without a frame before an idle connection is closed.
     pub idle_max: Duration,
-    /// Longest deadline of a call, and the deadline of calls that set none.
+    /// Longest deadline of a call that is not forwarded, and the deadline of calls that set none.
     pub call_max: Duration,
     /// Time that calls get to finish after a shutdown has begun.
     pub finish_max: Duration,
