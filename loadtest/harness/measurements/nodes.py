@@ -27,7 +27,7 @@ READ_SHARES = {"reads": 1, "writes": 0}
 @dataclass(frozen=True)
 class Options:
     counts: Annotated[tuple[int, ...], "numbers of nodes"] = (3, 6, 12)
-    share: Annotated[float, "the part of a core that each node gets"] = 0.05
+    share: Annotated[float, "the part of a core that each node gets"] = 0.03
     clients: Annotated[int, "number of connections for each node"] = 32
     seconds: Annotated[int, "time for each load"] = 10
 
