@@ -16,7 +16,7 @@ const ROOM_BYTES_MIN: usize = 32 << 20;
 /// Bytes of the newest fetched pages that stay in any case. SQLite may have them in its cache, and then change them.
 const FETCHED_BYTES_MIN: usize = 12 << 20;
 
-/// What the memory of the node allows the pages that a database holds.
+/// The room that the node's memory leaves for the pages of a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub enum Room {
