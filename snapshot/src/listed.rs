@@ -21,8 +21,8 @@ use crate::{
     rows::{LISTING, LISTING_PREFIX_BYTES},
 };
 
-/// Least number of rows that are read from the tables at once: about two blocks.
-const CHUNK_ROWS_MIN: usize = 128;
+/// Least number of rows that are read from the tables at once: about one block.
+const CHUNK_ROWS_MIN: usize = 64;
 /// Memory of a chunk besides its rows.
 const CHUNK_BYTES: usize = 256;
 

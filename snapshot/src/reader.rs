@@ -224,7 +224,7 @@ impl PartitionReader {
 
     /// The entries in a range of client keys, in order: at most `limit`, and at most about 8 MiB of keys.
     ///
-    /// Limits/cost: reads only listing rows, through the block cache. The keys are copied.
+    /// Limits/cost: reads only listing rows. The keys are copied.
     ///
     /// # Errors
     /// As [`Self::get`]; `Corrupt` if a listing row cannot be decoded.

@@ -45,7 +45,7 @@ use crate::{
 const LOADS_MAX: usize = 8;
 /// Memory that an index takes for each block, besides the block's first key.
 const BLOCK_BYTES: usize = 36;
-/// Longest block that [`Tables::get_at_once`] reads.
+/// Longest block that [`Table::block_at_once`] reads.
 const AT_ONCE_BYTES_MAX: u64 = 64 << 10;
 
 /// The tables of one state of a partition.
@@ -213,16 +213,8 @@ impl Tables {
                 continue;
             }
             for block in guide.blocks_of(key) {
-                let (copy, range) = (shared.copies.file(&table.name)?, table.place(guide, block)?);
-                if AT_ONCE_BYTES_MAX < range.end - range.start {
-                    return None;
-                }
-                let stored = copy.read_at_once(range)?;
-                let codec = table.file.info().compression_codec;
-                if AT_ONCE_BYTES_MAX < block::unpacked_bytes(&stored, codec) as u64 {
-                    return None;
-                }
-                let values = block::values(&stored, codec, key)?;
+                let stored = table.block_at_once(shared, guide, block)?;
+                let values = block::values(&stored, table.file.info().compression_codec, key)?;
                 if add_older(&shared.merge, key, &mut record, values).ok()? {
                     return Some(record);
                 }
@@ -324,7 +316,7 @@ fn add_older(
     merge: &RecordMerge,
     key: &Bytes,
     record: &mut Option<Bytes>,
-    values: Vec<ValueDeletable>,
+    values: impl IntoIterator<Item = ValueDeletable>,
 ) -> Result<bool, SnapshotError> {
     for value in values {
         let is_last = !matches!(value, ValueDeletable::Merge(_));
@@ -452,6 +444,14 @@ impl Table {
             drop((stored, share));
             share = Box::pin(budget.take(Stage::Transfer, bytes)).await;
         }
+    }
+
+    /// A short block of the local copy as it is stored, if the system has it in memory.
+    fn block_at_once(&self, shared: &Shared, guide: &Guide, block: usize) -> Option<Bytes> {
+        let range = self.place(guide, block).filter(|it| it.end - it.start <= AT_ONCE_BYTES_MAX)?;
+        let stored = shared.copies.file(&self.name)?.read_at_once(range)?;
+        let unpacked = block::unpacked_bytes(&stored, self.file.info().compression_codec);
+        (unpacked as u64 <= AT_ONCE_BYTES_MAX).then_some(stored)
     }
 
     /// Reads a block through the block cache.

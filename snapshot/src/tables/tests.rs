@@ -1,6 +1,6 @@
 //! Blocks that are read from local copies give the same values as SlateDB's own reader.
 
-use std::{collections::BTreeSet, mem::discriminant, time::Duration};
+use std::{collections::BTreeSet, mem::discriminant, ops::Bound, time::Duration};
 
 use super::*;
 use crate::{
@@ -67,7 +67,26 @@ async fn local_blocks_read_as_in_slatedb_and_damaged_ones_are_left_to_it() {
             }
         }
         assert_eq!(kinds.len(), 3, "values, merges and tombstones");
-        let tables = reader.tables.as_ref().expect("whole tables").levels.concat();
+        let mut scan = db.scan(Bytes::new()..).await.expect("a scan");
+        let mut all = Vec::new();
+        while let Some(row) = scan.next().await.expect("a row") {
+            all.push((row.key, row.value));
+        }
+        let tables = reader.tables.as_ref().expect("whole tables");
+        for some in all.windows(6) {
+            let (first, last) = (&some[0].0, &some[5].0);
+            let open = (Bound::Included(first.clone()), Bound::Unbounded);
+            assert_eq!(
+                tables.rows(shared, db, open, 5).await.expect("rows"),
+                (some[..5].to_vec(), true)
+            );
+            let inner = (Bound::Excluded(first.clone()), Bound::Excluded(last.clone()));
+            assert_eq!(
+                tables.rows(shared, db, inner, 9).await.expect("rows"),
+                (some[1..5].to_vec(), false)
+            );
+        }
+        let tables = tables.levels.concat();
         let copy = shared.copies.file(&tables[0].name).expect("a copy");
         let reads_at_once = copy.read_at_once(0..1).is_some();
         let mut answered = 0;
