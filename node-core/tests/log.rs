@@ -208,6 +208,25 @@ async fn a_replica_gets_a_write_that_it_missed_within_an_interval() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_write_that_reaches_one_replica_during_a_step_causes_no_further_step() {
+    let cluster = Cluster::logging(&config(1, "")).await;
+    let [first, second, third] = cluster.in_line()[..] else { panic!("three nodes") };
+    let record = value_at(&key("k0"), cluster.serving(first).clock().now_micros(), b"late");
+    let engine = |id| cluster.node(id).replica.engine();
+    let put_at = async |id, millis| {
+        sleep(Duration::from_millis(millis)).await;
+        engine(id).put(P, record.clone(), Intent::Write).await.expect("written");
+    };
+    tokio::join!(put_at(first, 0), put_at(second, 0));
+    cluster.faults.slow(Some(Duration::from_millis(200)));
+    let (step, ()) = tokio::join!(cluster.node(first).snapshotter.step_here(P), put_at(third, 300));
+    cluster.faults.slow(None);
+    sleep(3 * INTERVAL).await;
+    assert_eq!(cluster.steps(), step.expect("a step").0);
+    assert_eq!([first, third].map(|id| engine(id).partition_status(P).uncovered), [0, 1]);
+}
+
 fn value_at(key: &StoredKey, micros: u64, value: &[u8]) -> Record {
     let version = Version { micros, origin: 1 };
     Record::encode(

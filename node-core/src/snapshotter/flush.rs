@@ -199,7 +199,8 @@ impl Snapshotter {
             }
             sleep(pause).await;
             let keys = lacked.iter().map(|(key, _)| key.clone()).collect();
-            let request = Request::Stat { partition: p, keys, merged: false };
+            // A write that was on its way during the last step stays in some tails, while the others have it in their view.
+            let request = Request::Stat { partition: p, keys, merged: true };
             let Ok(Response::Stat { answers, .. }) =
                 self.replica_client.call(node, CALL_DEADLINE, request).await
             else {
