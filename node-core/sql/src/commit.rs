@@ -95,9 +95,11 @@ struct Writer {
     lead: Arc<Lead>,
 }
 
-/// The last commit of this writer.
-pub(crate) struct LastCommit {
+/// The last round of this writer with the replicas.
+pub(crate) struct LastRound {
     at: Instant,
+    /// True if it was a commit, and not only the first round of one.
+    is_commit: bool,
     /// The first round of the next commit.
     prepared: Option<FirstRound>,
 }
@@ -107,7 +109,7 @@ pub(crate) struct Base {
     /// `None` if there is no head yet. That of a deleted segment has a version.
     pub(crate) version: Option<Version>,
     pub(crate) head: SegmentHead,
-    pub(crate) last: Option<LastCommit>,
+    pub(crate) last: Option<LastRound>,
 }
 
 impl Base {

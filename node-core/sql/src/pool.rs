@@ -59,6 +59,8 @@ const VALUE_BYTES_MAX: i32 = 8 << 20;
 /// A session of a long database is opened again when its commits have changed so many bytes of pages, because they
 /// stay in the memory of the process until then.
 const KEPT_BYTES_MAX: u64 = 16 << 20;
+/// The writer's session ends after so many open transactions without a script between them, because each costs it an order.
+const FOLLOWED_MAX: u32 = 16;
 /// Most bytes of the pages that a script changes.
 const CHANGED_BYTES_MAX: u64 = 64 << 20;
 const LIMITS: Limits = Limits {
@@ -415,19 +417,19 @@ impl Lease {
             && let Some(session) = self.writer(id)
         {
             (session.version, session.content) = (None, None);
-            let before = session.held_bytes();
             match session.reader {
                 Some(_) => session.changed.extend(ran.changes.keys()),
                 None => session.bytes = ran.page_bytes as u64 * u64::from(ran.count),
             }
-            if before < session.held_bytes() {
+            let which = SessionKey::new(id, Purpose::Write);
+            if self.slot.0.as_mut().is_some_and(|worker| worker.recount(&which)) {
                 self.make_room().await;
             }
         }
     }
 
     /// Gives the writer's session the pages by which a transaction has made `new` from `old`. Ends the session if it
-    /// has another version, or if that commit failed.
+    /// has another version, if no script uses it, or if that commit failed.
     pub(crate) async fn catch_up(
         &mut self,
         id: &SegmentId,
@@ -436,8 +438,12 @@ impl Lease {
         ran: &Ran,
     ) {
         let is_few = ran.changes.len() * ran.page_bytes <= UNPACKED_AT_ONCE as usize;
-        let follows = new.is_some() && is_few && self.writes_at(id, old);
+        let followed = self.writer(id).map_or(0, |session| session.followed);
+        let follows = new.is_some() && is_few && followed < FOLLOWED_MAX && self.writes_at(id, old);
         let has_pages = follows && self.send_pages(id, ran).await.is_ok();
+        if let Some(session) = self.writer(id) {
+            session.followed = followed + 1;
+        }
         self.note_changes(id, ran).await;
         self.settle(id, new.filter(|_| has_pages)).await;
     }
@@ -650,6 +656,28 @@ mod tests {
         }
         let closed: Vec<_> = ids.iter().filter(|id| !lease.writes_at(id, version)).collect();
         assert_eq!(closed, [&ids[0]]);
+    }
+
+    #[tokio::test]
+    async fn a_session_follows_transactions_only_while_scripts_use_it() {
+        let pool = Pool::new(Launch::Here, 1);
+        let id = SegmentId::new(b"shop").expect("an id");
+        let version = Some(Version { micros: 1, origin: 0 });
+        let mut lease = pool.lease_to_write(&id).await;
+        lease.open_to_write(&id, version, Image::default()).await.expect("opened");
+        let sql = "CREATE TABLE IF NOT EXISTS t (x)".to_owned();
+        let script = Script { sql, time_millis: 10_000, ..Script::default() };
+        let ran = lease.write(&id, vec![script.clone()], Lane::Short).await.expect("ran");
+        lease.settle(&id, version).await;
+        for _ in 0..2 {
+            lease.write(&id, vec![script.clone()], Lane::Short).await.expect("ran");
+            for _ in 0..FOLLOWED_MAX {
+                lease.catch_up(&id, version, version, &ran).await;
+            }
+            assert!(lease.writes_at(&id, version));
+        }
+        lease.catch_up(&id, version, version, &ran).await;
+        assert!(!lease.writes_at(&id, version));
     }
 
     #[tokio::test]

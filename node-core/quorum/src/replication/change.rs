@@ -157,6 +157,12 @@ impl FirstRound {
     pub fn base(&self) -> Version {
         self.held.version()
     }
+
+    /// The record that a read from a majority would have returned; `None` if the replicas differ.
+    #[must_use]
+    pub fn settled(&self) -> Option<Option<Record>> {
+        self.held.is_settled.then(|| self.held.record.clone())
+    }
 }
 
 /// The place of the replica that runs the conditional writes of a key if it can.

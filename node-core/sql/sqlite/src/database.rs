@@ -149,6 +149,11 @@ impl Database {
         self.changed.len() * self.page_bytes
     }
 
+    /// True if it holds all its pages.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.rest.is_none()
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.page_bytes as u64 * u64::from(self.count_now)
     }

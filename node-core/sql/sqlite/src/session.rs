@@ -15,6 +15,7 @@ mod rebuild;
 mod results;
 mod run;
 mod state;
+mod switch;
 mod text;
 mod together;
 mod vacuum;
@@ -278,6 +279,18 @@ pub struct Session {
     begun: Instant,
 }
 
+/// A session without a connection, which takes far more memory than a small database.
+pub(crate) struct Disconnected {
+    database: Arc<Mutex<Database>>,
+    limits: Limits,
+}
+
+impl Disconnected {
+    pub(crate) fn connect(self) -> Result<Session, ScriptError> {
+        Session::connect(self.database, self.limits, true)
+    }
+}
+
 impl Session {
     /// Opens a connection to a database.
     ///
@@ -287,9 +300,14 @@ impl Session {
         Self::connect(Arc::new(Mutex::new(database)), limits, true)
     }
 
-    /// Opens a connection for one script that only reads.
-    pub(crate) fn open_to_read(database: Database, limits: Limits) -> Result<Self, ScriptError> {
-        Self::connect(Arc::new(Mutex::new(database)), limits, false)
+    /// True if its connection is of no further use, and a new one would ask nobody for pages.
+    pub(crate) fn may_disconnect(&self) -> bool {
+        self.is_stale && self.database.lock().is_whole()
+    }
+
+    /// Closes the connection, and keeps the pages.
+    pub(crate) fn disconnect(self) -> Disconnected {
+        Disconnected { database: self.database, limits: self.limits }
     }
 
     /// The pages.

@@ -29,7 +29,7 @@ use self::batch::Batch;
 use crate::{
     database::{Database, PageSource, Pages, Room},
     packed::{Packed, unpack_page},
-    session::{Limits, Script, ScriptError, Session},
+    session::{Disconnected, Limits, Script, ScriptError, Session},
     take_packed,
 };
 
@@ -185,6 +185,8 @@ pub enum Queried {
 #[derive(Default)]
 pub struct Sessions {
     open: HashMap<u64, Result<Session, ScriptError>>,
+    /// Those that need a new connection, as after a change of the schema. Most are closed before they are used again.
+    disconnected: HashMap<u64, Disconnected>,
     /// False for a simulation, which must not depend on the speed of the machine. Then time makes no script long.
     is_timed: bool,
 }
@@ -205,9 +207,9 @@ impl Sessions {
             Order::Open { session, page_bytes, count, limits, .. } => {
                 let pages = take_pages(&body, page_bytes)?;
                 let database = Database::new(page_bytes, count, pages, &limits);
-                self.open.insert(session, Session::open(database, limits));
+                self.begin(session, database, limits);
             }
-            Order::Close { session } => drop(self.open.remove(&session)),
+            Order::Close { session } => self.end(session),
             Order::Query { session, scripts } => {
                 let mut batch = Batch::new(self.is_timed);
                 batch.read(self.session(session)?, scripts);
@@ -217,6 +219,7 @@ impl Sessions {
                 let mut batch = Batch::new(self.is_timed && !is_long);
                 batch.write(self.session(session)?, scripts)?;
                 batch.send(output)?;
+                self.disconnect_if_stale(session);
             }
             Order::Step { session, script, opening } => {
                 let mut batch = Batch::new(false);
@@ -257,7 +260,28 @@ impl Sessions {
         output.flush()
     }
 
+    fn begin(&mut self, number: u64, database: Database, limits: Limits) {
+        self.end(number);
+        self.open.insert(number, Session::open(database, limits));
+    }
+
+    fn end(&mut self, number: u64) {
+        self.open.remove(&number);
+        self.disconnected.remove(&number);
+    }
+
+    fn disconnect_if_stale(&mut self, number: u64) {
+        if matches!(self.open.get(&number), Some(Ok(session)) if session.may_disconnect())
+            && let Some(Ok(session)) = self.open.remove(&number)
+        {
+            self.disconnected.insert(number, session.disconnect());
+        }
+    }
+
     fn session(&mut self, number: u64) -> io::Result<&mut Result<Session, ScriptError>> {
+        if let Some(session) = self.disconnected.remove(&number) {
+            self.open.insert(number, session.connect());
+        }
         Ok(self.open.get_mut(&number).ok_or(io::ErrorKind::NotFound)?)
     }
 }
@@ -366,7 +390,7 @@ pub fn serve(stream: UnixStream) -> io::Result<()> {
                     room: Room::Full,
                 });
                 let database = Database::partial(page_bytes, count, source, &limits);
-                sessions.open.insert(session, Session::open(database, limits));
+                sessions.begin(session, database, limits);
                 // SQLite may have asked for pages. So the other end listens until this frame.
                 let output = &mut wire.lock().output;
                 write_frame(output, Kind::Json, b"null")?;

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Base, IN_A_ROW, LastCommit, SETTLE_PAUSE, Writers, job::Job, queue::Queue};
+use super::{Base, IN_A_ROW, LastRound, SETTLE_PAUSE, Writers, job::Job, queue::Queue};
 use crate::{
     base::{SegmentError, SegmentId, deadline},
     pool::{Lane, Lease, Pool, Ran},
@@ -33,6 +33,9 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// After a long script that took this much time, the next one is taken to be long too.
 const LOADING_TIME: Duration = Duration::from_millis(100);
+
+/// A first round that has brought the head is repeated if opening the database takes longer than this.
+const OPENING_TIME: Duration = Duration::from_secs(1);
 
 /// The end of a batch.
 pub(super) enum Attempted {
@@ -125,11 +128,11 @@ impl<'a> Attempt<'a> {
         base: &mut Option<Base>,
     ) -> Result<Attempted, SegmentError> {
         let Self { writers, client, id, .. } = *self;
+        let _place = self.place().await;
         let Base { version, mut head, last } = match base.take() {
             Some(base) => base,
-            None => Base::load(client, id).await?,
+            None => Box::pin(self.load_base()).await?,
         };
-        let _place = self.place().await;
         let lease = match self.open_session(&mut queue.batch, version, &head).await? {
             Ok(lease) => lease,
             Err(outcome) => return Ok(outcome),
@@ -170,6 +173,19 @@ impl<'a> Attempt<'a> {
             process.keep_large(id, base.as_ref().map(|base| ContentId::in_head(&base.head))).await;
         }
         attempted
+    }
+
+    /// Reads the head. The first round of the commit shows it anyway, so that usually takes the place of a read.
+    async fn load_base(&self) -> Result<Base, SegmentError> {
+        let Self { client, id, .. } = *self;
+        if matches!(self.session, SessionKind::Shared)
+            && let Some(round) = client.prepare_change(&id.key(), deadline(client) / 2).await
+            && let Some(record) = round.settled()
+        {
+            let last = LastRound { at: Instant::now(), is_commit: false, prepared: Some(round) };
+            return Ok(Base { last: Some(last), ..Base::of(StoredHead::of(client, record)?) });
+        }
+        Base::load(client, id).await
     }
 
     /// An SQL process that has this version open for writing, or the outcome of an attempt that gets none.
@@ -226,14 +242,16 @@ impl<'a> Attempt<'a> {
         Ok(ran)
     }
 
-    /// The first round of the head's conditional write: the one that the last commit prepared, or a new one.
+    /// The first round of the head's conditional write: the one that has run just now, or a new one.
     /// A long script gets none, because the round would be old by its end.
-    async fn first_round(&self, last: Option<LastCommit>, version: Option<Version>) -> Rounds {
+    async fn first_round(&self, last: Option<LastRound>, version: Option<Version>) -> Rounds {
         if matches!(self.session, SessionKind::Long) {
             return Rounds::default();
         }
-        let last = last.filter(|last| last.at.elapsed() < IN_A_ROW);
-        let continues = last.is_some();
+        let last = last.filter(|last| {
+            last.at.elapsed() < if last.is_commit { IN_A_ROW } else { OPENING_TIME }
+        });
+        let continues = last.as_ref().is_some_and(|last| last.is_commit);
         let first = match last.and_then(|last| last.prepared) {
             Some(prepared) if Some(prepared.base()) == version => Some(prepared),
             _ => self.client.prepare_change(&self.id.key(), deadline(self.client)).await,
@@ -315,7 +333,7 @@ impl<'a> Attempt<'a> {
         lease.note_stored(id, ContentId::in_head(&head));
         drop(lease);
         let Some(version) = written? else { return Ok(Attempted::Again) };
-        let last = Some(LastCommit { at: Instant::now(), prepared: rounds.first });
+        let last = Some(LastRound { at: Instant::now(), is_commit: true, prepared: rounds.first });
         *base = (!is_first_write).then_some(Base { version: Some(version), head, last });
         Ok(Attempted::Done(Some(version)))
     }

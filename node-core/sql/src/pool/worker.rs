@@ -1,7 +1,7 @@
 //! One process that runs SQLite: its start, its open sessions, and the exchange of orders and answers.
 
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     hash::Hash,
     io,
     os::{fd::OwnedFd, unix::net::UnixStream as BlockingStream},
@@ -62,6 +62,12 @@ impl SessionKey {
 
 pub(super) struct Session {
     number: u64,
+    /// Its place in [`Worker::used`].
+    last_use: u64,
+    /// Its part of [`Worker::held_bytes`].
+    counted_bytes: u64,
+    /// Number of transactions whose pages it has got since its last script.
+    pub(super) followed: u32,
     /// The version that its database is; `None` for a new segment, while a commit is not settled, or if it must be
     /// opened again.
     pub(super) version: Option<Version>,
@@ -89,11 +95,6 @@ impl Session {
         Some(numbers)
     }
 
-    /// Memory that is counted for it.
-    pub(super) fn held_bytes(&self) -> u64 {
-        self.bytes + self.changed_bytes()
-    }
-
     pub(super) fn changed_bytes(&self) -> u64 {
         self.changed.len() as u64 * self.page_bytes
     }
@@ -118,7 +119,10 @@ pub(super) struct Worker {
     link: Link,
     pub(super) sessions: HashMap<SessionKey, Session>,
     /// Sessions in the order of their last use.
-    used: VecDeque<SessionKey>,
+    used: BTreeMap<u64, SessionKey>,
+    /// Memory that is counted for all sessions.
+    held_bytes: u64,
+    /// Numbers the sessions and their uses.
     last_number: u64,
     /// The reason why a page could not be read for the present script.
     pub(super) failure: Option<SegmentError>,
@@ -148,8 +152,8 @@ impl Worker {
             }
             Launch::Here => (Link::Here(Box::default(), VecDeque::new()), None),
         };
-        let (sessions, used) = (HashMap::new(), VecDeque::new());
-        Ok(Self { link, sessions, used, last_number: 0, failure: None, process })
+        let (sessions, used) = (HashMap::new(), BTreeMap::new());
+        Ok(Self { link, sessions, used, held_bytes: 0, last_number: 0, failure: None, process })
     }
 
     pub(super) fn is_retired(&self) -> bool {
@@ -204,6 +208,7 @@ impl Worker {
             let order = Order::Renew { session: session.number, count: image.count, outdated };
             (session.version, session.content) = (version, image.content);
             (session.reader, session.changed) = (Some(PageReader::new(image)), HashSet::new());
+            self.recount(&which);
             return self.order(order, None).await;
         }
         let bytes = if is_partial { PARTIAL_BYTES } else { image.bytes() };
@@ -214,10 +219,22 @@ impl Worker {
         let Image { page_bytes, count, content, .. } = image;
         let order = Order::Open { session: number, page_bytes, count, limits: LIMITS, is_partial };
         self.order(order, pages.as_ref().map(put_pages)).await?;
-        self.used.push_back(which.clone());
+        self.used.insert(number, which.clone());
+        self.held_bytes += bytes;
         let reader = is_partial.then(|| PageReader::new(image));
         let (page_bytes, changed) = (page_bytes as u64, HashSet::new());
-        let session = Session { number, version, content, bytes, page_bytes, reader, changed };
+        let session = Session {
+            number,
+            last_use: number,
+            counted_bytes: bytes,
+            followed: 0,
+            version,
+            content,
+            bytes,
+            page_bytes,
+            reader,
+            changed,
+        };
         self.sessions.insert(which.clone(), session);
         if is_partial {
             self.answer(&which).await?;
@@ -225,12 +242,20 @@ impl Worker {
         Ok(())
     }
 
+    /// Counts the memory of a session again. Returns `true` if others must make room for it.
+    pub(super) fn recount(&mut self, which: &SessionKey) -> bool {
+        if let Some(session) = self.sessions.get_mut(which) {
+            self.held_bytes -= session.counted_bytes;
+            session.counted_bytes = session.bytes + session.changed_bytes();
+            self.held_bytes += session.counted_bytes;
+        }
+        OPEN_BYTES_MAX < self.held_bytes
+    }
+
     /// Ends the least recently used sessions until so many more sessions and bytes fit.
     pub(super) async fn make_room(&mut self, count: usize, bytes: u64) -> io::Result<()> {
-        let mut held: u64 = self.sessions.values().map(Session::held_bytes).sum();
-        while OPEN_BYTES_MAX < held + bytes || OPEN_MAX < self.sessions.len() + count {
-            let Some(oldest) = self.used.front().cloned() else { break };
-            held -= self.sessions.get(&oldest).map_or(0, Session::held_bytes);
+        while OPEN_BYTES_MAX < self.held_bytes + bytes || OPEN_MAX < self.sessions.len() + count {
+            let Some((_, oldest)) = self.used.pop_first() else { break };
             self.close(&oldest).await?;
         }
         Ok(())
@@ -238,9 +263,8 @@ impl Worker {
 
     pub(super) async fn close(&mut self, which: &SessionKey) -> io::Result<()> {
         let Some(session) = self.sessions.remove(which) else { return Ok(()) };
-        if let Some(at) = self.used.iter().position(|used| used == which) {
-            self.used.remove(at);
-        }
+        self.used.remove(&session.last_use);
+        self.held_bytes -= session.counted_bytes;
         self.order(Order::Close { session: session.number }, None).await
     }
 
@@ -258,13 +282,13 @@ impl Worker {
 
     /// The number of a session, which is now the last one used.
     pub(super) fn using(&mut self, which: &SessionKey) -> io::Result<u64> {
-        let session = self.sessions.get(which).ok_or(io::ErrorKind::NotFound)?.number;
+        let session = self.sessions.get_mut(which).ok_or(io::ErrorKind::NotFound)?;
         self.process.iter().for_each(|process| process.note_use());
-        if self.used.back() != Some(which) {
-            self.used.retain(|used| used != which);
-            self.used.push_back(which.clone());
-        }
-        Ok(session)
+        self.last_number += 1;
+        let key = self.used.remove(&session.last_use).unwrap_or_else(|| which.clone());
+        self.used.insert(self.last_number, key);
+        (session.last_use, session.followed) = (self.last_number, 0);
+        Ok(session.number)
     }
 
     /// The next frame of an answer. Until it comes, the process gets the pages that it asks for.

@@ -63,9 +63,12 @@ impl Batch {
         limits: Limits,
         mut all: Bytes,
     ) -> io::Result<()> {
+        let mut last = None;
         while !all.is_empty() {
-            let mut session = Session::open_to_read(take_database(&mut all, &limits)?, limits);
+            let mut session =
+                Session::open_to_read(last, take_database(&mut all, &limits)?, limits);
             self.run(&mut session, Script { is_read_only: true, ..script.clone() }, SHORT_MAP);
+            last = session.ok();
             if SHORT_MAP.bytes < self.rows.len() || self.is_late(SHORT_MAP) {
                 break;
             }
