@@ -13,12 +13,17 @@
 //! A history can have millions of points, so they are not read. A part that any of them names is named by the oldest
 //! one too, or was still young when that was saved.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{HashSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tako_flatbuf::{ChangeOutcome, SegmentHead};
 use tako_node_core::replication::QuorumClient;
 use tako_types::{Version, limits::CLOCK_DRIFT_MAX};
+use tokio::time::Instant;
 
 use crate::{
     base::{SegmentError, SegmentId},
@@ -30,11 +35,20 @@ use crate::{
 /// Largest offset between the clocks that gave a part and its head their versions.
 const CLOCKS_APART_MICROS: u64 = 2 * CLOCK_DRIFT_MAX.as_secs() * 1_000_000;
 
-/// The parts that one version of a head names. They are kept, because the next part that a scrub reads often
-/// belongs to the same segment.
-#[derive(Debug, Default)]
+/// Most segments, and most parts of all these, whose [`Named`] is kept.
+const KEPT_SEGMENTS_MAX: usize = 1_024;
+const KEPT_PARTS_MAX: usize = 500_000;
+/// Time for which a part that an older version named counts as named still. At worst it stays until the next scrub.
+const STILL_NAMED: Duration = Duration::from_secs(600);
+
+/// The parts that one version of a head names. They are kept, because a scrub meets the parts of many segments in turns,
+/// and would read all indexes of a segment again for each of its leaves.
+#[derive(Debug)]
 struct Named {
-    segment: Option<(SegmentId, Version)>,
+    id: SegmentId,
+    version: Version,
+    /// The time at which its indexes were read; `None` if it has none.
+    indexes_read: Option<Instant>,
     parts: HashSet<u64>,
     /// The history may name any part that was made from this time on.
     young_micros: Option<u64>,
@@ -44,13 +58,20 @@ impl Named {
     fn has(&self, part: u64, made_micros: u64) -> bool {
         self.parts.contains(&part) || self.young_micros.is_some_and(|young| young <= made_micros)
     }
+
+    /// [`Self::has`] for the head of this version; `None` if only that head can tell.
+    fn judge(&self, version: Version, part: u64, made_micros: u64) -> Option<bool> {
+        let has = self.has(part, made_micros);
+        let is_recent = self.indexes_read.is_some_and(|at| at.elapsed() < STILL_NAMED);
+        (self.version == version || (has && is_recent)).then_some(has)
+    }
 }
 
 /// Judges the parts that scrubs read.
 pub(crate) struct Collector {
     engine: Arc<Engine>,
-    /// The parts of the segment that a scrub has seen last.
-    named: Mutex<Named>,
+    /// The parts of the last segments with indexes that a scrub has seen, and of the very last one. The newest is first.
+    named: Mutex<VecDeque<Named>>,
 }
 
 impl Collector {
@@ -115,12 +136,9 @@ impl Collector {
         part: u64,
         made_micros: u64,
     ) -> Result<bool, SegmentError> {
-        let key = Some((id.clone(), version));
-        {
-            let named = self.named.lock();
-            if named.segment == key {
-                return Ok(named.has(part, made_micros));
-            }
+        let judge = |named: &Named| named.judge(version, part, made_micros);
+        if let Some(is_named) = self.named.lock().iter().find(|it| it.id == *id).and_then(judge) {
+            return Ok(is_named);
         }
         let oldest = match &head.history {
             Some(history) => points::oldest_point(client, id, history).await?,
@@ -131,6 +149,7 @@ impl Collector {
             all.extend(head.parts.iter().map(|part| (part.id, part.is_index, true)));
             all.extend(head.dropped.iter().map(|part| (part.id, part.is_index, false)));
         }
+        let indexes_read = all.iter().any(|(_, is_index, _)| *is_index).then(Instant::now);
         let mut parts = HashSet::new();
         for (part, is_index, is_in_force) in all {
             parts.insert(part);
@@ -147,10 +166,21 @@ impl Collector {
         let young_micros = oldest.map(|(point, _)| {
             point.until_micros.saturating_sub(self.engine.resources.sizes.orphan_micros)
         });
-        let named = Named { segment: key, parts, young_micros };
+        let named = Named { id: id.clone(), version, indexes_read, parts, young_micros };
         let is_named = named.has(part, made_micros);
-        *self.named.lock() = named;
+        self.keep(named);
         Ok(is_named)
+    }
+
+    fn keep(&self, named: Named) {
+        let (mut kept, mut parts) = (self.named.lock(), named.parts.len());
+        kept.retain(|other| other.id != named.id && other.indexes_read.is_some());
+        kept.retain(|other| {
+            parts += other.parts.len();
+            parts <= KEPT_PARTS_MAX
+        });
+        kept.push_front(named);
+        kept.truncate(KEPT_SEGMENTS_MAX);
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::{StreamExt as _, future::BoxFuture, stream};
 use tako_flatbuf::{Cause, Condition};
 use tako_sqlite::Moment;
 use tokio::time::sleep;
@@ -22,6 +22,8 @@ use crate::{
 
 /// Interval at which a node looks for expired points.
 const LOOK: Duration = Duration::from_secs(1);
+/// Segments whose points expire at once.
+const EXPIRING_MAX: usize = 8;
 
 /// Works with the past of segments.
 #[derive(Clone, Copy)]
@@ -120,8 +122,9 @@ impl<'a> Past<'a> {
                 if expiries.is_empty() {
                     continue;
                 }
-                for (micros, id) in expiries.take(points::expiry_limit(client, sizes)) {
-                    let Ok(id) = SegmentId::new(id.as_bytes()) else { continue };
+                let due = stream::iter(expiries.take(points::expiry_limit(client, sizes)));
+                due.for_each_concurrent(EXPIRING_MAX, |(micros, id)| async move {
+                    let Ok(id) = SegmentId::new(id.as_bytes()) else { return };
                     if let Err(error) =
                         engine.change_here(client, &id, HeadChange::Expire, None).await
                     {
@@ -131,7 +134,8 @@ impl<'a> Past<'a> {
                         );
                         expiries.insert(micros, &id);
                     }
-                }
+                })
+                .await;
             }
         })
     }

@@ -37,7 +37,7 @@ use self::{
 };
 pub use self::{overview::Overview, partition::literal_prefix};
 use crate::{
-    base::{Answer, RowSender, Rows, SegmentError, SegmentId, deadline},
+    base::{Answer, RowSender, Rows, SegmentError, SegmentId, TRIES, deadline},
     pool::Pool,
     resources::Ranking,
     stored::points::check_reach,
@@ -194,13 +194,8 @@ impl ManyQueries {
             let mut task =
                 PartitionTask { partition, prefix, pattern, after: None, work: Work::Expire };
             loop {
-                let (page, _) = self.next_page(&task).await?;
-                for (id, found) in page.found {
-                    if let Worked::Failed(error) = found {
-                        return Err(SegmentError::In(id, error.into()));
-                    }
-                    count += 1;
-                }
+                let page = self.expire_page(&task).await?;
+                count += page.found.len() as u64;
                 task.after = page.upto;
                 if task.after.is_none() {
                     return Ok(count);
@@ -211,6 +206,24 @@ impl ManyQueries {
         let counts: Vec<_> =
             stream::iter(all).map(expire).buffer_unordered(at_once).collect().await;
         counts.into_iter().sum()
+    }
+
+    /// Expires the next segments of a partition. Among millions some fail by chance, so it tries several times.
+    async fn expire_page(&self, task: &PartitionTask) -> Result<PartitionPage, SegmentError> {
+        let mut tries = 1;
+        loop {
+            let (page, _) = self.next_page(task).await?;
+            let failure = page.found.iter().find_map(|(id, found)| match found {
+                Worked::Failed(error) => Some(SegmentError::In(id.clone(), error.clone().into())),
+                _ => None,
+            });
+            match failure {
+                None => return Ok(page),
+                Some(error) if tries == TRIES => return Err(error),
+                Some(_) => tries += 1,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
     }
 
     async fn gather_and_merge(
@@ -235,7 +248,7 @@ impl ManyQueries {
         &self,
         task: &PartitionTask,
     ) -> Result<(PartitionPage, Bytes), SegmentError> {
-        let (until, p) = (Instant::now() + deadline(&self.client), PartitionId(task.partition));
+        let (mut until, p) = (None, PartitionId(task.partition));
         loop {
             let mut replicas =
                 self.client.replica_client().config.current().placement(p).read.nodes.to_vec();
@@ -250,7 +263,10 @@ impl ManyQueries {
                     Err(error) => reason = error.to_string(),
                 }
             }
-            if until < Instant::now() {
+            // Counted from the first failure, because one round of calls may take longer.
+            if *until.get_or_insert_with(|| Instant::now() + deadline(&self.client))
+                < Instant::now()
+            {
                 return Err(SegmentError::Unavailable(format!("partition {}: {reason}", p.0)));
             }
             sleep(RETRY_PAUSE).await;

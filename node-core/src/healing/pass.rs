@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use tako_flatbuf::{PartitionScrub, Record, Request, Response};
 use tako_snapshot::{PartitionScan, ScannedPage, SnapshotError};
 use tako_types::{
@@ -24,6 +25,8 @@ const AGAIN_AFTER_MAX: Duration = Duration::from_secs(60);
 /// Times that the snapshot of one page may be deleted during the read, before its files are
 /// reported missing.
 const GONE_MAX: u32 = 3;
+/// Segments whose parts are judged at the same time.
+const JUDGED_AT_ONCE: usize = 8;
 
 /// A damaged row.
 struct BadRow {
@@ -240,11 +243,7 @@ impl Healer {
         for row in bad {
             self.on_bad_row(p, row).await;
         }
-        if let Some(segments) = &self.segments {
-            for (segment, part, made_micros) in parts {
-                segments.on_part(&self.serving, &segment, part, made_micros).await;
-            }
-        }
+        self.judge_parts(parts).await;
         let stale = self.audit_everybody(p, step, held).await;
         if 0 < stale {
             self.count(p, |report| report.stale += stale);
@@ -252,6 +251,24 @@ impl Healer {
                 "partition {p}: {stale} cached records were older than the snapshot"
             ));
         }
+    }
+
+    /// Has the parts of a page judged: those of one segment in turn, because each may write its head.
+    async fn judge_parts(&self, mut parts: Vec<(Vec<u8>, u64, u64)>) {
+        let Some(segments) = &self.segments else { return };
+        parts.sort_unstable();
+        let mut judging = FuturesUnordered::new();
+        for of_one in parts.chunk_by(|one, other| one.0 == other.0).collect::<Vec<_>>() {
+            if judging.len() == JUDGED_AT_ONCE {
+                judging.next().await;
+            }
+            judging.push(async move {
+                for (segment, part, made_micros) in of_one {
+                    segments.on_part(&self.serving, segment, *part, *made_micros).await;
+                }
+            });
+        }
+        while judging.next().await.is_some() {}
     }
 
     /// Checks a row; returns the record if it is intact.

@@ -10,6 +10,7 @@ mod directives;
 mod folder;
 mod scripts;
 mod server;
+mod values;
 
 use std::{
     cell::Cell,
@@ -199,7 +200,7 @@ impl Run<'_> {
                 .buffer_unordered(self.args.parallel.into());
             while let Some((id, result)) = results.next().await {
                 match result? {
-                    Ok(()) => self.migrated += 1,
+                    Ok(is_own) => self.migrated += usize::from(is_own),
                     Err(error) => {
                         self.failed.insert(id.clone(), error);
                         self.has_script_failed = true;
@@ -241,16 +242,18 @@ impl Run<'_> {
     }
 }
 
-/// Runs the scripts after the first `count` on a segment. The outer error ends the run.
+/// Runs the scripts after the first `count` on a segment. Returns `true` if this run has applied the last one. The outer
+/// error ends the run.
 async fn migrate(
     server: &SchemaServer,
     scripts: &Scripts,
     id: &str,
     mut count: usize,
     may_create: bool,
-) -> Result<Result<(), String>, Failure> {
+) -> Result<Result<bool, String>, Failure> {
     while count < scripts.count() {
         count = match server.apply(id, scripts, count, may_create).await? {
+            Applied::Done if count + 1 == scripts.count() => return Ok(Ok(true)),
             Applied::Done => count + 1,
             Applied::Deleted => break,
             Applied::Failed(error) => return Ok(Err(error)),
@@ -263,5 +266,5 @@ async fn migrate(
             },
         };
     }
-    Ok(Ok(()))
+    Ok(Ok(false))
 }

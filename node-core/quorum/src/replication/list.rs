@@ -144,7 +144,8 @@ impl Lister {
         Self { r, ..self }
     }
 
-    /// Returns the next keys that have a value now, at most `limit`; fewer only at the end.
+    /// Returns the next keys that have a value now, at most `limit`; fewer only at the end. For segments, the
+    /// deadline is that of each round with the nodes.
     ///
     /// # Errors
     /// [`RequestError`]: too few replicas of some partition answer. A later call goes on after the keys that were
@@ -156,8 +157,12 @@ impl Lister {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Vec<(Bytes, RecordStat)>, RequestError>> {
         Box::pin(async move {
-            let until = Instant::now() + deadline;
+            let mut until = Instant::now() + deadline;
             while self.held.len() < limit && !self.ended {
+                if self.list.namespace == NAMESPACE_SEGMENTS {
+                    // Nodes do not skip by a segment's state, so the few deleted ones may lie behind millions of others.
+                    until = Instant::now() + deadline;
+                }
                 // Pages grow with the listing, because many of their keys may be deleted.
                 let wanted = (limit - self.held.len()).max(self.fetched).min(LIST_ENTRIES_MAX);
                 let skip_at_micros =

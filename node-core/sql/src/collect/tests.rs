@@ -8,7 +8,7 @@ use tako_sqlite::Script;
 
 use super::Collector;
 use crate::{
-    base::deadline,
+    base::{SegmentId, deadline},
     commit::{Tidier, Upkeep},
     engine::HeadChange,
     stored::{
@@ -131,4 +131,27 @@ async fn a_scrub_that_finds_an_index_gone_keeps_the_parts_that_it_may_have_named
         collector.names(&node.serving, &shop(), tako_types::Version::ZERO, &head, 6, 0).await,
         Ok(true)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_reads_the_indexes_of_a_segment_once_but_deletes_only_by_its_newest_head() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = start_node(folder.path(), Arc::default()).await;
+    let (client, id, other) = (&node.serving, &shop(), &SegmentId::new(b"other").expect("an id"));
+    let head_with = async |leaf| {
+        let id = parts::write_list(client, id, &[leaf]).await.expect("stored");
+        let index = SegmentPart { id, bytes: 4, micros: 0, is_index: true, shard: None };
+        SegmentHead { parts: vec![index], ..SegmentHead::default() }
+    };
+    let (old, new, empty) = (head_with(6).await, head_with(7).await, SegmentHead::default());
+    let collector = Collector::new(engine(Sizes::default()));
+    let names = async |id, micros, head, part| {
+        let version = tako_types::Version { micros, origin: 0 };
+        collector.names(client, id, version, head, part, 0).await.expect("judged")
+    };
+    assert!(names(id, 1, &old, 6).await);
+    assert!(!names(other, 1, &empty, 6).await);
+    assert!(names(id, 2, &new, 6).await, "the new index was read");
+    assert!(names(id, 2, &new, 7).await);
+    assert!(!names(id, 2, &new, 6).await);
 }

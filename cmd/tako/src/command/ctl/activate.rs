@@ -1,6 +1,6 @@
 //! `tako ctl activate` and `deactivate`: turns the features on and off whose data earlier releases cannot read.
 
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::Args;
 use serde_json::json;
@@ -21,6 +21,8 @@ use crate::{
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// Time for the removal of all history.
 const REMOVAL: Duration = Duration::from_secs(86_400);
+/// Rounds of steps after it. The first may take too long, because it has the changes of all segments.
+const STEP_TRIES: usize = 3;
 
 pub(super) const ACTIVATE_HELP: &str = "\
 A new cluster has these features from the start. In an upgraded one, this command sets segment_history: 1d,
@@ -101,7 +103,13 @@ pub(super) async fn deactivate(args: ActivateArgs) -> Result<ExitCode, Failure> 
     server.ask(Method::POST, "segments/?expire", |request| request.timeout(REMOVAL)).await?;
     let document = coordinators.view().await?.published;
     let all = document.partitions().map(|p| (p, document.placement(p).snapshotters.clone()));
-    let left = coordinators.nodes().steps(&document, all.collect()).await;
+    let all: BTreeMap<_, _> = all.collect();
+    let mut left = all.len();
+    for _ in 0..STEP_TRIES {
+        if 0 < left {
+            left = coordinators.nodes().steps(&document, all.clone()).await;
+        }
+    }
     if 0 < left {
         let text = format!(
             "{left} partitions took no step; check tako ctl status, and repeat the command"

@@ -133,18 +133,19 @@ impl Scripts {
             return None;
         } else if error.contains("tako_migrations.name") {
             return Some(format!(
-                "{name} would leave rows that violate foreign keys; PRAGMA foreign_key_check lists such rows"
+                "{name} would leave rows that violate foreign keys; they may be older than the script, and PRAGMA foreign_key_check lists them"
+            ));
+        } else if error.contains("VACUUM must be") {
+            return Some(format!(
+                "{name}: a script is one transaction, so it cannot VACUUM; send that to /sql/<id>"
             ));
         }
         let placed = error.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
-        Some(
-            match placed.and_then(|(line, rest)| {
-                Some((script.as_ref()?.input_line(line.parse().ok()?)?, rest))
-            }) {
-                Some((line, rest)) => format!("{name}, line {line}: {rest}"),
-                None => format!("{name}: {error}"),
-            },
-        )
+        let Some((line, rest)) = placed else { return Some(format!("{name}: {error}")) };
+        Some(match line.parse().ok().and_then(|line| script.as_ref()?.input_line(line)) {
+            Some(line) => format!("{name}, line {line}: {rest}"),
+            None => format!("{name}, at its end: {rest}"),
+        })
     }
 }
 
@@ -302,6 +303,17 @@ mod tests {
             let scripts = read(&[(first, text), (second, text)]).expect("scripts");
             assert_eq!(scripts.count_in(&format!(r#"[[{number}, "{first}", "{sha256}"]]"#)), Ok(1));
         }
+    }
+
+    #[test]
+    fn an_error_names_no_line_and_no_statement_that_the_script_lacks() {
+        let scripts = read(&[("1.sql", "CREATE TABLE t (x)")]).expect("scripts");
+        let explain = |error| scripts.explain(0, error).expect("a failure");
+        assert_eq!(
+            explain("line 3: foreign key mismatch"),
+            "1.sql, at its end: foreign key mismatch"
+        );
+        assert!(explain("VACUUM must be the only statement").contains("cannot VACUUM"));
     }
 
     #[test]

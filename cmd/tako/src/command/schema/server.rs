@@ -7,13 +7,15 @@ use std::{
 };
 
 use serde_json::Value;
-use tako_segments::Report;
 use tokio::time::sleep;
 
-use super::scripts::{APPLIED, Scripts};
+use super::{
+    scripts::{APPLIED, Scripts},
+    values::Values,
+};
 use crate::{
     failure::Failure,
-    http::{Http, HttpError, Method, Refusal, StatusCode, escaped},
+    http::{Answer, Http, HttpError, Method, Refusal, StatusCode, escaped},
     security::AskArgs,
 };
 
@@ -22,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 /// Longer than any query on many segments may take.
 const TIMEOUT: Duration = Duration::from_secs(3_700);
+/// If a query on all has missed more segments, it runs once more before they are asked one by one.
+const SINGLY_MAX: usize = 100;
 const HAS_TABLE: &str = "SELECT count(*) FROM sqlite_schema WHERE name = 'tako_migrations'";
 
 /// The number of scripts that a segment has, or the reason why it can get no more.
@@ -46,14 +50,6 @@ pub(super) struct SchemaServer {
     skips: Cell<usize>,
 }
 
-/// The result of a query on many segments.
-#[derive(Default)]
-struct Values {
-    /// The one value of each segment.
-    found: BTreeMap<String, Value>,
-    report: Report,
-}
-
 impl SchemaServer {
     pub(super) fn new(url: &str, ask: &AskArgs, skips: usize) -> Result<Self, Failure> {
         let http = Http::new(ask)?;
@@ -63,9 +59,22 @@ impl SchemaServer {
 
     /// Sends SQL. Returns the body, or a refusal that concerns the segment.
     async fn post(&self, path: &str, sql: &str) -> Result<Result<String, Refusal>, Failure> {
-        let (url, until) = (&self.url, Instant::now() + PATIENCE);
+        self.post_and_read(path, sql, Answer::text).await
+    }
+
+    /// [`Self::post`], with another way to read the body.
+    async fn post_and_read<T>(
+        &self,
+        path: &str,
+        sql: &str,
+        read: impl AsyncFn(Answer) -> Result<T, HttpError>,
+    ) -> Result<Result<T, Refusal>, Failure> {
+        let (url, mut until) = (&self.url, None);
         loop {
-            let trouble = match self.post_once(path, sql).await {
+            let answered = async { read(self.post_once(path, sql).await?).await }.await;
+            // A query on all segments may take longer than the patience lasts.
+            let until = *until.get_or_insert_with(|| Instant::now() + PATIENCE);
+            let trouble = match answered {
                 Ok(body) => return Ok(Ok(body)),
                 Err(HttpError::Refused(refusal)) => match refusal.status.as_u16() {
                     401 => {
@@ -89,12 +98,12 @@ impl SchemaServer {
         }
     }
 
-    async fn post_once(&self, path: &str, sql: &str) -> Result<String, HttpError> {
+    async fn post_once(&self, path: &str, sql: &str) -> Result<Answer, HttpError> {
         let request = self.http.at(Method::POST, format!("{}/sql/{path}", self.url));
         let answer = request.timeout(TIMEOUT).body(sql.to_owned()).send_for_any_status().await?;
         self.has_answered.set(true);
         match answer.status() {
-            StatusCode::OK => answer.text().await,
+            StatusCode::OK => Ok(answer),
             _ => Err(answer.into_error().await),
         }
     }
@@ -112,18 +121,23 @@ impl SchemaServer {
         prefix: &str,
         scripts: &Scripts,
     ) -> Result<BTreeMap<String, Progress>, Failure> {
-        let Values { found: tables, report } = self.on_all(prefix, HAS_TABLE).await?;
-        // This query fails for the segments without the table.
-        let applied = match tables.values().any(|count| count == 1) {
-            true => self.on_all(prefix, APPLIED).await?.found,
-            false => BTreeMap::new(),
-        };
+        let path = format!("?format=stream&timeout=1h&prefix={}", escaped(prefix));
+        let (mut applied, is_complete) = self.applied(&path, scripts).await?;
+        if is_complete {
+            return Ok(applied);
+        }
+        let Values { found: tables, report } = self.tables(&path).await?;
+        let unknown =
+            tables.iter().filter(|(id, has_table)| **has_table && !applied.contains_key(*id));
+        if SINGLY_MAX < unknown.count() {
+            applied.extend(self.applied(&path, scripts).await?.0);
+        }
         let mut all = BTreeMap::new();
-        for (id, count) in tables {
-            let progress = match applied.get(&id).and_then(Value::as_str) {
-                Some(applied) => scripts.count_in(applied),
-                None if count == 0 => Ok(0),
-                None => self.progress_of(&id, scripts).await?,
+        for (id, has_table) in tables {
+            let progress = match applied.remove(&id) {
+                Some(progress) => progress,
+                None if has_table => self.progress_of(&id, scripts).await?,
+                None => Ok(0),
             };
             all.insert(id, progress);
         }
@@ -133,17 +147,29 @@ impl SchemaServer {
         Ok(all)
     }
 
-    /// Runs a query with one value on all segments with a prefix, until no segment is left out unnamed.
-    async fn on_all(&self, prefix: &str, sql: &str) -> Result<Values, Failure> {
-        let path = format!("?format=stream&timeout=1h&prefix={}", escaped(prefix));
-        let until = Instant::now() + PATIENCE;
+    /// The progress of the segments that have the table `tako_migrations` and answer, and true if there are no others.
+    async fn applied(
+        &self,
+        path: &str,
+        scripts: &Scripts,
+    ) -> Result<(BTreeMap<String, Progress>, bool), Failure> {
+        let count = |applied: &Value| scripts.count_in(applied.as_str().unwrap_or_default());
+        let read = async |answer| Values::read(answer, count).await;
+        Ok(match self.post_and_read(path, APPLIED, read).await? {
+            Ok(Ok(Values { found, report })) => (found, report.failures == 0),
+            // The query fails as a whole if none has the table. Any other cause also shows in the next query.
+            Ok(Err(_)) | Err(_) => (BTreeMap::new(), false),
+        })
+    }
+
+    /// Finds out which segments have the table `tako_migrations`, until no segment is left out unnamed.
+    async fn tables(&self, path: &str) -> Result<Values<bool>, Failure> {
+        let read = async |answer| Values::read(answer, |count| count == 1).await;
+        let mut until = None;
         loop {
-            let body = self
-                .post(&path, sql)
-                .await?
-                .map_err(|refusal| Failure::invalid(refusal.to_string()))?;
-            let trouble = match values_in(&body) {
-                Ok(values) if sql == APPLIED => return Ok(values),
+            let values = self.post_and_read(path, HAS_TABLE, read).await?;
+            let until = *until.get_or_insert_with(|| Instant::now() + PATIENCE);
+            let trouble = match values.map_err(|refusal| Failure::invalid(refusal.to_string()))? {
                 Ok(values) => match values.report.failed.iter().find(|it| it.segment.is_none()) {
                     Some(partition) => partition.error.clone(),
                     None if values.report.failed.len() as u64 == values.report.failures => {
@@ -201,23 +227,4 @@ impl SchemaServer {
                 .map_or(Applied::OutOfTurn, Applied::Failed),
         })
     }
-}
-
-/// Reads an answer in the format `stream`.
-fn values_in(body: &str) -> Result<Values, String> {
-    let (mut found, mut segment) = (BTreeMap::new(), String::new());
-    for line in body.lines() {
-        let mut line: Value =
-            line.parse().map_err(|error| format!("the answer is not Tako's ({error})"))?;
-        if line.is_array() {
-            found.insert(segment.clone(), line[0].take());
-        } else if let Some(id) = line["segment"].as_str() {
-            id.clone_into(&mut segment);
-        } else if let Some(error) = line["error"].as_str() {
-            return Err(error.to_owned());
-        } else if let Ok(report) = serde_json::from_value(line) {
-            return Ok(Values { found, report });
-        }
-    }
-    Err("the answer is incomplete".to_owned())
 }

@@ -1,7 +1,7 @@
 //! The replicas that a listing asks, and what it makes of their answers.
 
 use tako_flatbuf::{Listing, MergedListing};
-use tako_types::{NAMESPACE_VALUES, RecordStat};
+use tako_types::{NAMESPACE_SEGMENTS, NAMESPACE_VALUES, RecordStat};
 
 use super::*;
 use crate::replication::List;
@@ -126,4 +126,20 @@ async fn a_long_run_of_deleted_keys_is_skipped_but_no_value_of_any_node() {
     };
     let calls = check(prepare, &["k40000"]).await;
     assert!(calls < 3 * 2 * 20, "{calls} calls; the pages of all keys would take 300");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_for_deleted_segments_outlasts_the_deadline_while_it_makes_progress() {
+    const LIVE: Rows = &[("a", 1), ("b", 1), ("c", 1), ("d", 1), ("e", 1), ("f", 1), ("g", 1)];
+    const ROUND: Duration = Duration::from_millis(100);
+    let document = one_bucket(16, 3);
+    let ids = document.replicas(PartitionId(0)).to_vec();
+    let (serving, fakes, _stop) = serving_over(document, &ids).await;
+    for fake in fakes.values() {
+        holds(fake, 1, LIVE, &[]);
+        fake.delay.set(ROUND).expect("set once");
+    }
+    let list = List { namespace: NAMESPACE_SEGMENTS, prefix: Bytes::new(), after: None };
+    let listed = serving.list(list).of_deleted_segments().next(&serving, 9, 3 * ROUND).await;
+    assert_eq!(listed.expect("each round is in time"), []);
 }
