@@ -366,3 +366,14 @@ async fn a_deleted_segment_is_listed_only_while_it_can_be_restored() {
     assert_eq!(done(&place, "GET", "?deleted").await["segments"], json!([]));
     read(&place, "s?at=-200s").await.problem(404, "at that time");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pragma_creates_a_segment_and_a_deletion_before_the_window_is_no_point() {
+    let place = with_window("100s").await;
+    ok(&place, "s", "PRAGMA main.user_version = 4").await;
+    done(&place, "DELETE", "s").await;
+    place.pass(92);
+    ok(&place, "s", INSERT).await;
+    let history = done(&place, "GET", "s?history").await;
+    assert_eq!(history["points"].as_array().map(Vec::len), Some(1), "{history}");
+}

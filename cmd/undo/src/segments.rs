@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use tako_segments::{Moment, format_time, parse_moment};
 use tako_types::{ErrorKind, config::Published};
@@ -135,6 +135,19 @@ pub async fn point_of(
     }
 }
 
+/// Fails if a shorter window may have dropped deleted segments of that time. Nodes then refuse any query on many segments,
+/// so this one has a prefix that hardly any id has.
+async fn check_traces(server: &dyn Server, prefix: &str, at_micros: u64) -> Result<(), UndoError> {
+    let path = format!("/sql/?prefix={}{at_micros}&at={at_micros}", escaped(prefix.as_bytes()));
+    let answer = server.ask(request(Method::POST, &path), Bytes::from_static(b"SELECT 1")).await?;
+    if answer.status() != StatusCode::GONE {
+        return Ok(());
+    }
+    let text = "the history of segments does not reach back to that time, because segment_history was shorter; \
+                tako ctl status shows its start, and tako ctl restore --segment may reach further";
+    Err(UndoError::new(ErrorKind::NotFound, text))
+}
+
 /// The fate of one segment.
 enum Fate {
     Unchanged,
@@ -251,6 +264,9 @@ impl Plan {
             let text =
                 format!("the history of segments reaches back only to {}", format_time(earliest));
             return Err(UndoError::new(ErrorKind::NotFound, text));
+        }
+        if !selection.is_one {
+            check_traces(revert.server, &selection.text, start.at_micros).await?;
         }
         let mut listed = BTreeMap::new();
         for (options, exists) in [("", true), ("&deleted", false)] {

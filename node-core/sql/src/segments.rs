@@ -277,6 +277,15 @@ fn seems_to_read(sql: &str) -> bool {
         ["select", "with", "values", "explain", "pragma"]
             .iter()
             .any(|it| first.eq_ignore_ascii_case(it))
+            && !(first.eq_ignore_ascii_case("pragma") && sets_header(statement))
     };
     reads(sql) && (!sql.contains(';') || split(sql).into_iter().all(reads))
+}
+
+/// True if this PRAGMA gives a value to a field of the database's header, and so creates a missing database.
+fn sets_header(pragma: &str) -> bool {
+    let name = skip_comments(pragma)
+        .split_once(['=', '('])
+        .map(|(name, _)| name.trim_end().to_ascii_lowercase());
+    name.is_some_and(|name| name.ends_with("user_version") || name.ends_with("application_id"))
 }

@@ -47,11 +47,7 @@ impl Node {
                 (settings.history_of(cluster), settings.segment_history_of(cluster));
             if before.replace((values, databases)) != Some((values, databases)) {
                 let (epoch, now) = (current.epoch.number, self.now_micros());
-                let set = move |old: Windows| Windows {
-                    values: Window::set(old.values, values, now),
-                    databases: Window::set(old.databases, databases, now),
-                    ..old
-                };
+                let set = move |old: Windows| old.set(values, databases, now);
                 let own = set(*self.replica.windows.lock());
                 *self.replica.windows.lock() = own;
                 let shared = persist(|| async move {

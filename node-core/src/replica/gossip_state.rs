@@ -90,6 +90,12 @@ impl Replica {
         }
     }
 
+    /// The time before which an earlier setting of `segment_history` has dropped deleted segments.
+    #[must_use]
+    pub fn segments_cut_micros(&self) -> Option<u64> {
+        self.windows.lock().databases_cut_micros
+    }
+
     /// This node's report on the safety of the data, with at most `losses` losses.
     #[must_use]
     pub fn safety(&self, losses: usize) -> Safety {

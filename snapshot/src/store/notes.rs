@@ -51,6 +51,33 @@ pub struct Windows {
     pub values: Option<Window>,
     /// The setting `segment_history`.
     pub databases: Option<Window>,
+    /// Databases that were deleted before this time may have left no trace, because the window was shorter or off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub databases_cut_micros: Option<u64>,
+}
+
+impl Windows {
+    /// The histories once their settings are these.
+    #[must_use]
+    pub fn set(
+        self,
+        values: Option<Duration>,
+        databases: Option<Duration>,
+        now_micros: u64,
+    ) -> Self {
+        let (old, new) = (self.databases, Window::set(self.databases, databases, now_micros));
+        let has_cut =
+            |new: &Window| old.map_or(0 < self.epoch, |old| old.since_micros < new.since_micros);
+        Self {
+            values: Window::set(self.values, values, now_micros),
+            databases: new,
+            databases_cut_micros: new
+                .filter(has_cut)
+                .map(|it| it.since_micros)
+                .or(self.databases_cut_micros),
+            ..self
+        }
+    }
 }
 
 impl Store {

@@ -70,6 +70,9 @@ fn vacuum_shortens_a_database_and_keeps_its_rows() {
         assert!(status == 400 && text.contains("only statement"), "{text}");
     }
     assert_eq!(post(port, "/sql/a?read", "VACUUM").0, 403);
+    for missing in ["/sql/typo", "/sql/typo?create=off"] {
+        assert_eq!(post(port, missing, "VACUUM").0, 404);
+    }
 }
 
 #[test]

@@ -177,3 +177,23 @@ fn a_revert_that_is_killed_and_repeated_keeps_the_writes_of_clients() {
         .map(|key| must_get(port, key).unwrap_or_default());
     assert_eq!(values, ["later", "", "then", "later"]);
 }
+
+#[test]
+fn a_time_whose_deleted_segments_an_earlier_window_has_dropped_is_refused() {
+    let cluster = with_history();
+    let post = |path: &str, sql: &str| {
+        http("POST", cluster.proxy, path, sql.as_bytes()).expect("an answer").0
+    };
+    assert_eq!(post("/sql/shop/gone", "CREATE TABLE t (x)"), 200);
+    let then = stored(&cluster);
+    http("DELETE", cluster.proxy, "/segments/shop/gone", b"").expect("deleted");
+    cluster.must_order(&["ctl", "deactivate"]);
+    cluster.must_order(&["ctl", "activate"]);
+    for path in ["/sql/shop/gone?", "/sql/?prefix=shop/&"] {
+        wait_for(path, || (post(&format!("{path}at={then}"), "SELECT 1") == 410).then_some(()));
+    }
+    let done =
+        command(&cluster, &["--at", &then, "--segments", "shop/"]).output().expect("it runs");
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.code() == Some(3) && said.contains("was shorter"), "{done:?}");
+}

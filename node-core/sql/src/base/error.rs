@@ -9,7 +9,7 @@ use tako_types::ErrorKind;
 
 /// The error of a script that has waited too long for an open transaction. Earlier releases could not read a variant of its own.
 pub(crate) const KEPT_BY_TRANSACTION: &str =
-    "an open transaction keeps this segment from other writes; retry";
+    "a VACUUM or an open transaction keeps this segment from other writes; retry";
 
 /// The reason why a request failed. Only [`Self::Unknown`] leaves open if it changed the segment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]

@@ -78,8 +78,11 @@ impl Writers {
         let _room = self.waiters.try_acquire().map_err(|_| crowded())?;
         let (ask, given) = oneshot::channel();
         self.enqueue(client, id, Waiter::Transaction(ask))?;
-        let late =
-            |_| StreamError::busy(&format!("other transactions kept it for {PATIENCE:?}; retry"));
+        let late = |_| {
+            StreamError::busy(&format!(
+                "a VACUUM or other transactions kept it for {PATIENCE:?}; retry"
+            ))
+        };
         let given = within(child(Internal, "sql turn"), timeout(PATIENCE, given)).await;
         Ok(given.map_err(late)?.map_err(|_| crowded())??)
     }

@@ -7,7 +7,7 @@
 
 use std::{io::Write as _, sync::Arc};
 
-use tako_flatbuf::{Cause, Condition};
+use tako_flatbuf::{Cause, SegmentHead};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{Program, Script, ScriptError, Statement};
 
@@ -16,8 +16,8 @@ use super::{
     replace::{Changed, HeadChange, or_delete},
 };
 use crate::{
-    base::{Answer, Rows, SegmentError, SegmentId, off_the_runtime},
-    stored::{Image, SqliteFile, points::measure_for},
+    base::{Answer, Rows, SegmentError, SegmentId, TRIES, off_the_runtime},
+    stored::{ContentId, Image, SqliteFile, StoredHead, load, points::measure_for},
     update::Expected,
 };
 
@@ -40,6 +40,12 @@ impl Engine {
         let rows =
             Rows::Whole(self.resources.sql_pool()?.run_apart(&Image::default(), &nothing).await?);
         let turn = self.writers.turn_for_head(client, id).await?;
+        match turn.content {
+            ContentId::Missing if script.bounds.must_exist => return Err(SegmentError::NotCreated),
+            // For drivers, a missing segment is an empty database.
+            ContentId::Missing if script.program.is_none() => return Err(SegmentError::NotFound),
+            _ => {}
+        }
         if turn.head.page_count == 0 {
             return Ok(Answer { version: None, rows });
         }
@@ -55,18 +61,64 @@ impl Engine {
         while let Some(piece) = copy.rows.next().await? {
             file = off_the_runtime(move || file.write_all(&piece).map(|()| file)).await??;
         }
-        let same = Condition::OneOf(copy.version.into_iter().collect());
         let file = SqliteFile::from_disk(file).await?;
         let head = self.write_file(client, id, file).await?;
-        let change = HeadChange::Replace(Expected::of(same), Cause::Vacuum as u8);
-        let hashed = self.with_file_hash(client, id, &change, Some(&head)).await;
-        let replaced = self.change_here(client, id, change, hashed.as_ref().or(Some(&head))).await;
-        match or_delete(client, id, &head, replaced).await {
-            Ok(Changed { version, .. }) => Ok(Answer { version: Some(version), rows }),
-            Err(SegmentError::Exists) => Err(SegmentError::Unavailable(
-                "another node has written the segment meanwhile; retry".into(),
-            )),
-            Err(error) => Err(error),
+        let replaced = self.replace_content(client, id, turn.content, &head).await;
+        let Changed { version, .. } = or_delete(client, id, &head, replaced).await?;
+        Ok(Answer { version: Some(version), rows })
+    }
+
+    /// Stores the compact copy, if the segment still has this content. Its version may be another one by now, because
+    /// marks, scrubs and the expiry of history do not wait for the turn.
+    async fn replace_content(
+        &self,
+        client: &Arc<QuorumClient>,
+        id: &SegmentId,
+        content: ContentId,
+        copy: &SegmentHead,
+    ) -> Result<Changed, SegmentError> {
+        for _ in 0..TRIES {
+            let StoredHead { version, head } = load(client, id).await?;
+            if ContentId::of(version, &head) != content {
+                break;
+            }
+            let change = HeadChange::Replace(
+                Expected::OneOf(version.into_iter().collect()),
+                Cause::Vacuum as u8,
+            );
+            let hashed = self.with_file_hash(client, id, &change, Some(copy)).await;
+            match self.change_here(client, id, change, hashed.as_ref().or(Some(copy))).await {
+                Err(SegmentError::Exists) => {}
+                replaced => return replaced,
+            }
         }
+        let text = "the segment was replaced, deleted, or written by another node meanwhile; retry";
+        Err(SegmentError::Unavailable(text.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        stored::runs::Sizes,
+        testing::{engine, shop, start_node},
+    };
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_copy_replaces_a_new_version_of_the_same_content_but_no_commit() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let node = start_node(folder.path(), Arc::default()).await;
+        let (client, id, engine) = (&node.serving, &shop(), engine(Sizes::default()));
+        let head_after = async |sql: &str| {
+            let script = Script { sql: sql.into(), time_millis: 30_000, ..Script::default() };
+            assert!(engine.commit(client, id, script).await.is_ok());
+            load(client, id).await.expect("read").head
+        };
+        let (old, new) =
+            (head_after("CREATE TABLE a (x)").await, head_after("CREATE TABLE b (x)").await);
+        engine.change_here(client, id, HeadChange::Mark("m".into()), None).await.expect("marked");
+        assert!(engine.replace_content(client, id, ContentId::in_head(&old), &old).await.is_err());
+        assert!(engine.replace_content(client, id, ContentId::in_head(&new), &new).await.is_ok());
     }
 }

@@ -118,6 +118,12 @@ pub(crate) async fn work_on(
     if !client.replica_client().config.current().has(p) {
         return Err(SegmentError::Invalid(format!("there is no partition {}", p.0)));
     }
+    if let Work::Run(Script { at: Some(at), .. }) = &task.work
+        && let Err(error) = points::check_traces(client, at)
+    {
+        let found = vec![(format!("{}*", task.prefix), Worked::Failed(error))];
+        return Ok((PartitionPage { found, upto: None }, Bytes::new()));
+    }
     // The listing checks the prefix. That is often the whole pattern.
     let is_listed = task.pattern.is_empty()
         || (task.pattern.strip_prefix('^') == Some(literal_prefix(&task.pattern))

@@ -25,7 +25,10 @@ use tako_types::Version;
 pub use self::find::{HistoryEntry, HistoryPage};
 pub(crate) use self::{
     expire::{Leftovers, expire, expiry_limit, is_due, next_expiry},
-    find::{check_reach, has_past, head_at, list, load_at, oldest_point, without_lost_file},
+    find::{
+        check_reach, check_traces, has_past, head_at, list, load_at, oldest_point,
+        without_lost_file,
+    },
     rewrite::{points_of_files, replace_point},
     size::measure_for,
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tako_flatbuf::{Cause, SegmentHead, SegmentHistory, SegmentPoint};
-use tako_node_core::replication::QuorumClient;
+use tako_node_core::{local::LocalNode, replication::QuorumClient};
 use tako_sqlite::Moment;
 use tako_types::Version;
 
@@ -67,6 +67,20 @@ pub(crate) fn check_reach(client: &QuorumClient, at: &Moment) -> Result<(), Segm
     }
 }
 
+/// Fails if segments that existed at this moment may have left no trace, because the window was shorter then. Only nodes
+/// know that.
+pub(crate) fn check_traces(client: &QuorumClient, at: &Moment) -> Result<(), SegmentError> {
+    let cut =
+        LocalNode::of(client.replica_client()).and_then(|it| it.replica().segments_cut_micros());
+    // A time outside the present window has its own answer.
+    match (at, cut.filter(|_| check_reach(client, at).is_ok())) {
+        (Moment::Time(micros), Some(earliest_micros)) if *micros < earliest_micros => {
+            Err(SegmentError::TooEarly { earliest_micros })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The head that a segment has, or had at a moment, with a version that names its content.
 pub(crate) async fn load_at(
     client: &QuorumClient,
@@ -107,6 +121,9 @@ pub(crate) async fn head_at(
             Some(earliest_micros) => SegmentError::TooEarly { earliest_micros },
             None => SegmentError::NotThen,
         });
+    }
+    if version.is_none() {
+        check_traces(client, at)?;
     }
     let (mut version, mut head) = (version.ok_or(SegmentError::NotThen)?, head);
     if micros < history.since_micros {
@@ -226,6 +243,7 @@ pub(crate) async fn list(
                 continue;
             }
             true => HistoryEntry { micros: point.since_micros, cause: Some(point.cause) },
+            false if point.cause == Cause::Delete => continue,
             false => HistoryEntry { micros: point.until_micros - 1, cause: None },
         };
         entries.push(entry);
