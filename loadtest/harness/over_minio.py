@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import shutil
 import threading
 import time
 from collections.abc import Iterator
@@ -52,6 +53,13 @@ class ClusterOverMinio:
         places = ["--var", self.var(name), "--log-file", self.logs / f"{name}.log"]
         self.processes[name] = self.workspace.start(name, *command, *places, variables=self.minio.variables())
 
+    def replace(self, name: str) -> None:
+        with self.phase("a node replaced by an empty one"):
+            self.processes[name].kill()
+            shutil.rmtree(self.var(name))
+            self.start(name)
+            self.processes[name].wait_until("it serves", self.nodes[name].serves, 900)
+
     def expect_all_running(self) -> None:
         for process in (self.minio.process, *self.processes.values()):
             if not process.is_running():
@@ -59,7 +67,9 @@ class ClusterOverMinio:
 
     def sql(self, path: str, sql: str, **more: object) -> Any:
         """Runs a script through the proxy, without retries, and returns its rows."""
-        return json.loads(self.proxy.ask("POST", f"/sql/{path}", json.dumps({"sql": sql, **more}))).get("rows")
+        return json.loads(self.proxy.ask("POST", f"/sql/{path}", json.dumps({"sql": sql, **more}))).get(
+            "rows"
+        )
 
     def run(self, *words: object) -> str:
         """Runs a command of `tako` on this cluster, and returns all that it said."""

@@ -28,7 +28,7 @@ class Address:
     def url(self) -> str:
         return f"http://{self}"
 
-    def connect(self, seconds_max: float = 600) -> http.client.HTTPConnection:
+    def connect(self, seconds_max: float = 3600) -> http.client.HTTPConnection:
         return http.client.HTTPConnection(self.host, self.port, timeout=seconds_max)
 
     def ask(

@@ -24,6 +24,7 @@ from harness.measurements import (
     million,
     moving,
     nodes,
+    refill,
     reports,
     scaling,
     scenario,
@@ -40,7 +41,7 @@ from harness.measurements import (
 OF_VALUES = [compare, cluster, kumofs, listings, watchers, idle, tracing]
 OF_SIZES = [working_set, beyond_disk, growth, memory, nodes]
 OF_SQL = [sql, transactions, reports, segments, history, files, large, million]
-OF_FAULTS_AND_MOVES = [scenario, scaling, moving, zones, soak]
+OF_FAULTS_AND_MOVES = [scenario, refill, scaling, moving, zones, soak]
 MEASUREMENTS: dict[str, ModuleType] = {
     module.__name__.rpartition(".")[2].replace("_", "-"): module
     for module in (*OF_VALUES, *OF_SIZES, *OF_SQL, *OF_FAULTS_AND_MOVES)

@@ -109,7 +109,7 @@ def download(cluster: ClusterOverMinio, name: str, path: Path) -> None:
 
 
 def upload(cluster: ClusterOverMinio, name: str, path: Path) -> None:
-    with contextlib.closing(cluster.proxy.connect(3600)) as connection, path.open("rb") as file:
+    with contextlib.closing(cluster.proxy.connect()) as connection, path.open("rb") as file:
         connection.blocksize = system.MIB
         connection.request("PUT", f"/segments/{name}", file, {"Content-Length": str(path.stat().st_size)})
         answer = connection.getresponse()

@@ -3,23 +3,27 @@
 Each database has one row with its number. Every answer is verified.
 """
 
+import asyncio
 import contextlib
 import json
 import random
-import shutil
+import re
 import time
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated
 
+from harness.cluster import configure
 from harness.errors import expect
 from harness.figures import percentile
 from harness.over_minio import ClusterOverMinio
-from harness.web import exchange
-from harness.workspace import Workspace
+from harness.web import Address, Refused, exchange
+from harness.workspace import Workspace, wait
 
 TINY = ["--databases 40 --few 10"]
-CLIENTS = 32
+CLIENTS = 256
+# These databases get the new schema first, and so a history that can expire: 111,111 of 1.5 million.
+FIRST_PREFIX = "c/14"
 
 
 @dataclass(frozen=True)
@@ -30,13 +34,25 @@ class Options:
 
 
 def create(cluster: ClusterOverMinio, numbers: range) -> None:
-    def client(first: int) -> None:
-        with contextlib.closing(cluster.proxy.connect()) as connection:
-            for number in numbers[first::CLIENTS]:
-                exchange(connection, "POST", f"/sql/c/{number}", f"CREATE TABLE t AS SELECT {number} AS n")
+    """http.client would take a tenth of the machine's time, so this writes its requests itself."""
+    left = iter(numbers)
 
-    with cluster.phase(f"{len(numbers)} databases created"), ThreadPoolExecutor(CLIENTS) as pool:
-        list(pool.map(client, range(CLIENTS)))
+    async def client() -> None:
+        reader, writer = await asyncio.open_connection(cluster.proxy.host, cluster.proxy.port)
+        with contextlib.closing(writer):
+            for number in left:
+                sql = f"CREATE TABLE t AS SELECT {number} AS n"
+                start = f"POST /sql/c/{number} HTTP/1.1\r\nhost: {cluster.proxy}"
+                writer.write(f"{start}\r\ncontent-length: {len(sql)}\r\n\r\n{sql}".encode())
+                head = await reader.readuntil(b"\r\n\r\n")
+                body = await reader.readexactly(int(re.findall(rb"content-length: (\d+)", head)[0]))
+                expect(head[9:12], b"200", f"the status for database {number} ({body!r})")
+
+    async def all_clients() -> None:
+        await asyncio.gather(*(client() for _ in range(CLIENTS)))
+
+    with cluster.phase(f"{len(numbers)} databases created"):
+        asyncio.run(all_clients())
 
 
 def read(cluster: ClusterOverMinio, count: int, requests: int) -> float:
@@ -56,7 +72,7 @@ def read(cluster: ClusterOverMinio, count: int, requests: int) -> float:
 def query_all(cluster: ClusterOverMinio, count: int, column: str) -> None:
     with cluster.phase("a query on all"):
         reduce = "SELECT count(*), sum(n) FROM results"
-        rows = cluster.sql("?prefix=c/", f"SELECT {column} AS n FROM t", reduce=reduce)
+        rows = cluster.sql("?prefix=c/&strict", f"SELECT {column} AS n FROM t", reduce=reduce)
     expect(rows, [[count, sum(range(count))]], "the sums")
 
 
@@ -70,6 +86,49 @@ def list_all(cluster: ClusterOverMinio) -> int:
         cursor = f"&cursor={page['cursor']}"
 
 
+def listings(cluster: ClusterOverMinio, count: int) -> None:
+    with cluster.phase("a listing"):
+        expect(list_all(cluster), count, "the listed databases")
+    with cluster.phase("a listing of the deleted ones"):
+        expect(json.loads(cluster.proxy.ask("GET", "/segments/?deleted"))["segments"], [], "the deleted ones")
+
+
+def upkeep(cluster: ClusterOverMinio) -> None:
+    cluster.replace("n3")
+    with cluster.phase("a backup"):
+        cluster.run("ctl", "backup", "create", "all")
+    with cluster.phase("a scrub"):
+        cluster.run("ctl", "scrub")
+
+
+def migrate(cluster: ClusterOverMinio, prefix: str) -> None:
+    scripts = cluster.workspace.temporary_folder()
+    (scripts / "1_twin.sql").write_text("ALTER TABLE t ADD twin AS (n);")
+    with cluster.phase(f"schema apply on {prefix}"):
+        said = cluster.run("schema", "apply", "--prefix", prefix, "--parallel", CLIENTS, scripts)
+    print(f"  {said.splitlines()[-1]}")
+
+
+def expire(cluster: ClusterOverMinio, count: int) -> None:
+    """Turns the history of databases off, so that all of it is expired."""
+    settings = json.loads((cluster.workspace.folder / "cluster.yaml").read_text())
+    configure(cluster.workspace, "cluster", settings | {"segment_history": "off"})
+    for name in cluster.nodes:
+        wait(f"the setting at {name}", partial(keeps_no_history, cluster.http[name]))
+    with cluster.phase("expiry of all history"), contextlib.closing(cluster.proxy.connect()) as connection:
+        expect(
+            json.loads(exchange(connection, "POST", "/segments/?expire")), {"segments": count}, "the expiry"
+        )
+
+
+def keeps_no_history(node: Address) -> bool:
+    try:
+        node.get("/segments/c/0?history")
+    except Refused as refusal:
+        return "no history" in str(refusal)
+    return False
+
+
 def measure(workspace: Workspace, options: Options) -> None:
     cluster, count = ClusterOverMinio(workspace, {}, options.memory_mib), options.databases
     create(cluster, range(options.few))
@@ -77,21 +136,9 @@ def measure(workspace: Workspace, options: Options) -> None:
     create(cluster, range(options.few, count))
     print(f"  p99 over that among {options.few}: {read(cluster, count, options.few) / among_few:.2f}")
     query_all(cluster, count, "n")
-    with cluster.phase("a listing"):
-        expect(list_all(cluster), count, "the listed databases")
-    with cluster.phase("a backup"):
-        cluster.run("ctl", "backup", "create", "all")
-    with cluster.phase("a scrub"):
-        cluster.run("ctl", "scrub")
-    with cluster.phase("a node replaced by an empty one"):
-        cluster.processes["n3"].kill()
-        shutil.rmtree(cluster.var("n3"))
-        cluster.start("n3")
-        cluster.processes["n3"].wait_until("it serves", cluster.nodes["n3"].serves, 900)
-    scripts = workspace.temporary_folder()
-    (scripts / "1_twin.sql").write_text("ALTER TABLE t ADD twin AS (n);")
-    with cluster.phase("schema apply"):
-        cluster.run("schema", "apply", "--prefix", "c/", "--parallel", 64, scripts)
-    with cluster.phase("expiry of all history"):
-        cluster.run("ctl", "deactivate")
+    listings(cluster, count)
+    migrate(cluster, FIRST_PREFIX)
+    upkeep(cluster)
+    expire(cluster, count)
+    migrate(cluster, "c/")
     query_all(cluster, count, "twin")
