@@ -224,6 +224,7 @@ impl QuorumClient {
         let mut tally = Tally::new(set, also, OnNewer::Refuses);
         let mut said = Said::default();
         let mut until: Option<Instant> = None;
+        let mut unprepared = Vec::new();
         loop {
             let next = match until {
                 None => Ok(answers.next().await),
@@ -236,6 +237,7 @@ impl QuorumClient {
             };
             let Some((node, answer)) = next else { break };
             said.lacks_promise |= matches!(answer, Ok((PutOutcome::Accepted { .. }, false)));
+            unprepared.extend(lacks_promise_of(&answer, record).then(|| node.clone()));
             match answer.map(|(outcome, _)| outcome) {
                 Ok(PutOutcome::Accepted { incarnation, voting, known }) => {
                     said.may_be_held = true;
@@ -263,8 +265,8 @@ impl QuorumClient {
             }
             match tally.outcome() {
                 Outcome::Reached => {
-                    if !answers.is_empty() {
-                        let rest = async move { while answers.next().await.is_some() {} };
+                    if !answers.is_empty() || !unprepared.is_empty() {
+                        let rest = self.reach_rest(context, (base, record), answers, unprepared);
                         self.finish_later_with(record.bytes().len(), rest).await;
                     }
                     said.is_done = true;
@@ -277,6 +279,41 @@ impl QuorumClient {
             }
         }
         said
+    }
+
+    /// Hears the replicas that a majority did not wait for. Repeats both rounds with those at which the record has
+    /// overtaken its Prepare. Otherwise they would lack it, and their partition would need an early step.
+    fn reach_rest(
+        &self,
+        context: &RequestContext,
+        (base, record): (Version, &Record),
+        mut answers: RoundAnswers<(PutOutcome, bool)>,
+        mut unprepared: Vec<NodeId>,
+    ) -> impl Future<Output = ()> + use<> {
+        let (client, context, record) =
+            (self.replica_client.clone(), context.clone(), record.clone());
+        // Later, a newer record may have been deleted and purged.
+        let grace = client.config.current().config.cluster.tombstone_grace;
+        let begun = Instant::now();
+        async move {
+            while let Some((node, answer)) = answers.next().await {
+                unprepared.extend(lacks_promise_of(&answer, &record).then_some(node));
+            }
+            for node in unprepared {
+                let partition = context.p;
+                let time = Self::call_deadline(context.until, record.bytes().len());
+                for request in [
+                    Request::Prepare { partition, key: record.key(), ballot: record.version() },
+                    Request::Accept { partition, base, record: record.clone(), next: None },
+                ] {
+                    if grace / 2 < begun.elapsed()
+                        || Box::pin(context.call(&client, &node, time, &request)).await.is_err()
+                    {
+                        break;
+                    }
+                }
+            }
+        }
     }
 
     fn ask_replica<T: 'static>(
@@ -297,6 +334,11 @@ impl QuorumClient {
             (node, answer)
         })
     }
+}
+
+/// True if a replica has refused a record only because it has not promised its ballot.
+fn lacks_promise_of<E>(answer: &Result<(PutOutcome, bool), E>, record: &Record) -> bool {
+    matches!(answer, Ok((PutOutcome::Promised { version }, _)) if *version == record.version())
 }
 
 /// The newest of the records that the replicas showed.

@@ -143,3 +143,54 @@ async fn a_write_that_enough_replicas_take_minds_no_promise_of_another() {
         assert_eq!(replica.puts().len(), 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_missed_the_first_round_gets_the_record_all_the_same() {
+    for late in 0..3 {
+        let fakes = fakes(3).await;
+        let ahead = Version { micros: fakes.serving.clock().now_micros() + 1_000_000, origin: 9 };
+        let holders = Arc::new(Mutex::new(0));
+        for (n, replica) in fakes.replicas.iter().enumerate() {
+            let (holders, prepares) = (holders.clone(), Mutex::new(usize::from(n != late)));
+            replica.answers(move |request| {
+                let prepares = &mut *prepares.lock().expect("no panic");
+                let (incarnation, known, voting) = (Incarnation(1), Vec::new(), true);
+                match request {
+                    Request::Put { .. } if n == 0 => accepted(),
+                    Request::Put { .. } => promised(ahead),
+                    Request::Prepare { .. } => {
+                        *prepares += 1;
+                        let (record, step, covered) =
+                            (Some(change(ahead, OLD)), StepNumber(0), false);
+                        let promise = PrepareOutcome::Promised {
+                            incarnation,
+                            known,
+                            record,
+                            step,
+                            covered,
+                            voting,
+                        };
+                        (1 < *prepares).then_some(Ok(Response::Prepare(promise)))
+                    }
+                    Request::Accept { record, .. } if *prepares < 2 => {
+                        Some(Ok(Response::Accept(PutOutcome::Promised {
+                            version: record.version(),
+                        })))
+                    }
+                    Request::Accept { .. } => {
+                        *holders.lock().expect("no panic") += 1;
+                        Some(Ok(Response::Accept(PutOutcome::Accepted {
+                            incarnation,
+                            voting,
+                            known,
+                        })))
+                    }
+                    _ => None,
+                }
+            });
+        }
+        fakes.serving.put(&write(), LONG).await.expect("two of three took it");
+        fakes.serving.finish().await;
+        assert_eq!(*holders.lock().expect("no panic"), 3, "replica {late} was late");
+    }
+}
