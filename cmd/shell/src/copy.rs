@@ -9,10 +9,12 @@ use rusqlite::{
     Connection, ErrorCode,
     hooks::{AuthAction, AuthContext, Authorization},
 };
+use tako_sqlite::{Extension, adopt_vectors, statements_of, watch_vectors};
 
 use crate::{
     syntax::message_of,
     transaction::{Transaction, TransactionError},
+    words::first_word,
 };
 
 /// PRAGMAs that would leave data outside of the file, or keep ROLLBACK TO from working.
@@ -52,16 +54,20 @@ fn open(file: &Path) -> rusqlite::Result<Connection> {
     // After a crash or an error, nobody uses the copy.
     connection.execute_batch("PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF")?;
     tako_sqlite::add_functions(&connection)?;
+    adopt_vectors(&connection)?;
     connection.authorizer(Some(judge))?;
     Ok(connection)
 }
 
 /// Runs a statement to its end, and drops its rows.
 fn run(connection: &Connection, sql: &str) -> rusqlite::Result<()> {
+    if let Some(extension) = Extension::of(sql)? {
+        return extension.run(connection);
+    }
     let mut statement = connection.prepare(sql)?;
     let mut rows = statement.query([])?;
     while rows.next()?.is_some() {}
-    Ok(())
+    if first_word(sql).0 == "DROP" { watch_vectors(connection) } else { Ok(()) }
 }
 
 impl Transaction {
@@ -72,7 +78,7 @@ impl Transaction {
     pub fn run_on_copy(&self, file: &Path, schema: &str) -> Result<u64, TransactionError> {
         let unplaced = |error| failed(None, &error);
         let connection = open(file).map_err(unplaced)?;
-        connection.execute_batch(schema).map_err(unplaced)?;
+        statements_of(schema).try_for_each(|sql| run(&connection, sql)).map_err(unplaced)?;
         let before = connection.total_changes();
         for group in self.statements.chunk_by(|one, next| one.1 == next.1) {
             let begin = format!("PRAGMA foreign_keys={}; BEGIN", group[0].1);

@@ -6,7 +6,7 @@ use rusqlite::{
     Connection,
     hooks::{AuthAction, AuthContext, Authorization},
 };
-use tako_sqlite::skip_comments;
+use tako_sqlite::{Extension, skip_comments};
 
 use crate::words::first_word;
 
@@ -77,6 +77,8 @@ fn prepare(sql: &str) -> Result<Option<(String, Option<String>)>, String> {
 
 /// Judges one statement, or its beginning.
 pub(crate) fn syntax_of(sql: &str) -> Syntax {
+    let stand_in = Extension::of(sql).ok().flatten().and_then(|it| it.stand_in());
+    let sql = stand_in.as_deref().unwrap_or(sql);
     let mut error = prepare(sql).err().unwrap_or_default();
     // ALTER TABLE and CREATE TRIGGER look for their table before the parser has reached their end.
     if let Some(table) = error.strip_prefix("no such table: ")
@@ -195,6 +197,8 @@ mod tests {
             ("ALTER TABLE t ADD a NOT NULL quit", Syntax::Wrong),
             ("CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1;", Syntax::Unfinished),
             ("CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END", Syntax::Whole),
+            ("ALTER TABLE t ALTER COLUMN a TO a TEXT DEFAULT", Syntax::Unfinished),
+            ("ALTER TABLE t ALTER COLUMN a TO a TEXT NOT NULL", Syntax::Whole),
             ("CREATE TABLE t (a) quit", Syntax::Wrong),
         ] {
             assert_eq!(syntax_of(sql), expected, "{sql}");

@@ -50,6 +50,9 @@ struct Call {
     /// Checks the database of the head in the body, which is not in force yet, and runs no script.
     #[serde(default)]
     is_check: bool,
+    /// The rows of that check may be a head to store in its place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_convert: bool,
     /// Asks for the next page of an earlier answer, and runs no script.
     #[serde(default)]
     cursor: Option<u64>,

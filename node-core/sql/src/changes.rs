@@ -16,7 +16,7 @@ use tako_types::Version;
 use crate::{
     base::{SegmentError, SegmentId, history_window},
     engine::{Changed, Engine, HeadChange, or_delete},
-    stored::{SqliteFile, StoredHead, load},
+    stored::{SqliteFile, StoredHead, load, points::Leftovers},
     update::{Decision, Expected, Retry},
 };
 
@@ -31,13 +31,14 @@ pub(crate) trait ChangeCalls: Sync {
         new: Option<&'a SegmentHead>,
     ) -> BoxFuture<'a, Result<Changed, SegmentError>>;
 
-    /// Checks a database before it replaces the segment's, for a process that runs no SQL.
+    /// Checks a database before it replaces the segment's, for a process that runs no SQL. Returns the head to store in
+    /// its place, as [`Engine::check_upload`] says.
     fn check_at_a_node<'a>(
         &'a self,
         client: &'a Arc<QuorumClient>,
         id: &'a SegmentId,
         head: &'a SegmentHead,
-    ) -> BoxFuture<'a, Result<(), SegmentError>>;
+    ) -> BoxFuture<'a, Result<Option<SegmentHead>, SegmentError>>;
 }
 
 /// A change of a segment as a whole that brings no new content.
@@ -71,15 +72,21 @@ impl<'a> Changes<'a> {
         file: SqliteFile,
     ) -> BoxFuture<'a, Result<Version, SegmentError>> {
         Box::pin(async move {
-            let head = self.engine.write_file(self.client, id, file).await?;
+            let mut head = self.engine.write_file(self.client, id, file).await?;
             let replaced = async {
-                if self.engine.resources.pool.is_none() {
-                    self.calls.check_at_a_node(self.client, id, &head).await?;
+                if self.engine.resources.pool.is_none()
+                    && let Some(converted) =
+                        self.calls.check_at_a_node(self.client, id, &head).await?
+                {
+                    Leftovers::of_all(&std::mem::replace(&mut head, converted))
+                        .delete(self.client, id)
+                        .await;
                 }
                 let change = HeadChange::Replace(Expected::of(condition), Cause::Upload as u8);
                 self.change_head(id, change, Some(&head)).await
             };
-            Ok(or_delete(self.client, id, &head, replaced.await).await?.version)
+            let replaced = replaced.await;
+            Ok(or_delete(self.client, id, &head, replaced).await?.version)
         })
     }
 

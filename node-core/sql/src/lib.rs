@@ -55,8 +55,8 @@ mod testing;
 mod update;
 
 pub use tako_sqlite::{
-    Argument, Bounds, Format, Moment, Script, ScriptError, SqlValue, Statement, StatementResult,
-    VACUUM_MILLIS, Value, is_vacuum, statements_of,
+    Argument, Bounds, Dump, Format, Moment, Script, ScriptError, SqlValue, Statement,
+    StatementResult, VACUUM_MILLIS, Value, is_vacuum, statements_of,
 };
 
 pub use self::{

@@ -279,8 +279,25 @@ impl Pool {
         ran?.results.pop().flatten().unwrap_or_else(too_long)
     }
 
-    /// Checks that an uploaded database has no damage, and that its tables can be read.
-    pub(crate) async fn check(&self, image: &Image) -> Result<(), SegmentError> {
+    /// Converts libSQL's vector indexes, and sends a compact copy of the database, without their graphs.
+    pub(crate) async fn convert(&self, image: Image, copy: RowSender) -> Result<(), SegmentError> {
+        // Any script that may write converts them.
+        let write = Script { time_millis: check_millis(image.bytes()), ..Script::default() };
+        let read = Script { is_copy: true, is_read_only: true, ..write.clone() };
+        let (id, image) = (SegmentId::apart()?, self.prepare(image).await?);
+        let mut lease = self.lease(&id, Lane::Long, None).await;
+        lease.open(&id, Purpose::Write, None, image).await?;
+        let sent = match lease.write(&id, vec![write], Lane::Long).await?.results.pop().flatten() {
+            Some(Err(error)) => Err(error),
+            _ => lease.read(&id, None, &read, &copy).await,
+        };
+        lease.close(&id).await;
+        sent
+    }
+
+    /// Checks that an uploaded database has no damage, and that its tables can be read. Returns `true` if it has vector
+    /// indexes in libSQL's form.
+    pub(crate) async fn check(&self, image: &Image) -> Result<bool, SegmentError> {
         let check = Script {
             is_check: true,
             is_read_only: true,
@@ -288,7 +305,7 @@ impl Pool {
             ..Script::default()
         };
         match self.run_apart(image, &check).await {
-            Ok(_) => Ok(()),
+            Ok(rows) => Ok(!rows.is_empty()),
             Err(SegmentError::Script(error)) => {
                 Err(SegmentError::Invalid(format!("the file is refused: {error}")))
             }

@@ -15,6 +15,7 @@ pub(super) mod fuzz;
 mod plan;
 mod request;
 mod socket;
+pub(super) mod sqld;
 
 use std::sync::Arc;
 
@@ -90,14 +91,14 @@ struct DatabasePath<'a> {
 
 impl<'a> DatabasePath<'a> {
     /// Reads it from its end, because the id may have slashes.
-    fn of(path: &'a str) -> Option<Self> {
+    fn of(path: &'a str, endings: &[&'static str]) -> Option<Self> {
         let mut id = path.strip_prefix(DB)?.trim_matches('/');
         // Some clients add a slash to a URL that ends with one.
         let mut cut = |word: &str| {
             let rest = id.strip_suffix(word).and_then(|rest| rest.strip_suffix('/'));
             rest.map(|rest| id = rest.trim_end_matches('/')).is_some()
         };
-        let ending = ENDINGS.into_iter().find(|ending| cut(ending)).unwrap_or_default();
+        let ending = endings.iter().copied().find(|ending| cut(ending)).unwrap_or_default();
         let is_last = cut("extended");
         let begins_immediate = cut("immediate");
         let has_extended_codes = is_last || cut("extended");
@@ -107,7 +108,8 @@ impl<'a> DatabasePath<'a> {
 
 /// True if a path names a database, and has `ending` after it.
 pub(super) fn ends_with(path: &str, ending: &str) -> bool {
-    DatabasePath::of(path).is_some_and(|path| path.ending == ending)
+    let endings: &[_] = if sqld::ENDINGS.contains(&ending) { &sqld::ENDINGS } else { &ENDINGS };
+    DatabasePath::of(path, endings).is_some_and(|path| path.ending == ending)
 }
 
 pub(super) fn unknown_path() -> Problem {
@@ -145,8 +147,17 @@ pub(super) async fn post(
 
 impl Database {
     fn of(gateway: &Arc<Gateway>, head: &Parts) -> Result<Self, Failure> {
+        Self::before(&ENDINGS, gateway, head)
+    }
+
+    /// The database whose id stands before one of these endings.
+    fn before(
+        endings: &[&'static str],
+        gateway: &Arc<Gateway>,
+        head: &Parts,
+    ) -> Result<Self, Failure> {
         let DatabasePath { id, begins_immediate, has_extended_codes, .. } =
-            DatabasePath::of(head.uri.path()).ok_or_else(unknown_path)?;
+            DatabasePath::of(head.uri.path(), endings).ok_or_else(unknown_path)?;
         let id = decode(id.as_bytes(), Plus::of(gateway, id)?)?;
         let id = SegmentId::new(&id).map_err(Problem::from)?;
         Ok(Self { gateway: gateway.clone(), id, begins_immediate, has_extended_codes })

@@ -542,7 +542,19 @@ paths:
         required: true
         content: {application/json: {schema: {type: object, required: [stmt], properties: {stmt: *object}}, example: {stmt: {sql: SELECT 1}}}}
       responses: *result
+  /db/{id}/dump:
+    parameters: [$ref: '#/components/parameters/id']
+    get:
+      operationId: getDump
+      tags: [libsql]
+      summary: Read the whole database as SQL
+      parameters:
+        - {name: preserve_row_ids, in: query, description: Rows keep their rowids., schema: {type: boolean}}
+        - $ref: '#/components/parameters/at'
+      responses: {'200': {description: The statements., content: {text/plain: {schema: *text}, '*/*': {}}}, default: *failure}
 
+  /version:
+    get: {operationId: getVersion, tags: [process], summary: Name the release, security: [], responses: {'200': {description: Its name.}}}
   /healthz:
     get: {operationId: getHealth, tags: [process], summary: Check that the process runs, security: [], responses: {'200': {description: It runs.}}}
   /readyz:

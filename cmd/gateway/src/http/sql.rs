@@ -145,7 +145,7 @@ async fn run_on_many(
     Ok(Answer { version: None, rows: gateway.segments().many(&gateway.serving).run(query).await? })
 }
 
-fn rows_answer(Answer { version, rows }: Answer, format: Format) -> Response {
+pub(super) fn rows_answer(Answer { version, rows }: Answer, format: Format) -> Response {
     let mut headers = version.map(version_headers).unwrap_or_default();
     let content_type = match format {
         Format::Json | Format::Objects => "application/json",

@@ -40,3 +40,9 @@ fn the_python_package_acts_like_sqlite3() {
 fn django_acts_as_on_a_file() {
     run("python/django_backend.py");
 }
+
+#[test]
+#[ignore = "needs the clients of tests/clients/install"]
+fn vectors_and_alter_column_act_as_in_libsql() {
+    run("vectors/like_libsql.py");
+}

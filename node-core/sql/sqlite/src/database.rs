@@ -29,6 +29,7 @@ pub use self::source::{PageSource, Room};
 use crate::{
     Bounds, Limits,
     packed::{Packed, is_patch, pack_page, patch_between, patched, unpack_page},
+    vector::Searches,
 };
 
 /// The content of one page.
@@ -79,6 +80,8 @@ pub struct Database {
     /// True while commits are dropped.
     is_read_only: bool,
     has_dropped_commit: bool,
+    /// The state of vector searches in the content after the last commit.
+    pub(crate) searches: Searches,
 }
 
 impl Database {
@@ -152,6 +155,11 @@ impl Database {
     /// True if it holds all its pages.
     pub(crate) fn is_whole(&self) -> bool {
         self.rest.is_none()
+    }
+
+    /// True if the node was short of memory at the last fetch.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.rest.as_ref().is_some_and(|rest| rest.room() == Room::Short)
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -267,6 +275,7 @@ impl Database {
             self.has_dropped_commit = true;
             return self.end();
         }
+        self.searches.forget();
         let written = std::mem::take(&mut self.written);
         if let Some(rest) = &mut self.rest {
             rest.keep(written.keys().copied());
@@ -326,6 +335,9 @@ impl Database {
     /// Notes that the source has a newer version, with `count` pages. It equals this one except for the pages `outdated`.
     pub(crate) fn renew(&mut self, count: u32, outdated: &[u32]) {
         let Some(rest) = &mut self.rest else { return };
+        if !outdated.is_empty() || count != self.count {
+            self.searches.forget();
+        }
         for number in outdated {
             self.held.remove(number);
         }

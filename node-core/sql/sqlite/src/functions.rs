@@ -1,5 +1,5 @@
-//! SQL functions beside SQLite's own: those that the `sqlite3` program adds, Django's, `REGEXP`, and two that clients
-//! of Trough use in their queries.
+//! SQL functions beside SQLite's own: those that the `sqlite3` program adds, Django's, libSQL's for vectors, `REGEXP`,
+//! and two that clients of Trough use in their queries.
 //!
 //! A later release may match an expression differently. So SQLite is not told that the last three are
 //! deterministic, and it allows them in no index or generated column.
@@ -19,6 +19,8 @@ use rusqlite::{
 };
 use serde_json::{Value, json};
 
+use crate::{Database, vector};
+
 /// Most memory that a compiled expression may take.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 /// Longest chain of redirects.
@@ -29,6 +31,12 @@ const HOPS_MAX: usize = 1_000;
 /// # Errors
 /// SQLite's, if it lacks memory.
 pub fn add(connection: &Connection) -> Result<()> {
+    add_over(connection, Arc::default())
+}
+
+/// [`add`] for a connection to these pages, beside which vector searches keep their sketches.
+pub(crate) fn add_over(connection: &Connection, database: Arc<Mutex<Database>>) -> Result<()> {
+    vector::add(connection, database)?;
     django::add(connection)?;
     math::add(connection)?;
     percentile::add(connection)?;

@@ -44,6 +44,8 @@ pub(crate) struct Findings {
     pub(crate) altered: Option<String>,
     /// The table that it drops, then all whose rows that may change.
     pub(crate) dropped: Vec<String>,
+    /// True if it drops an index.
+    pub(crate) drops_index: bool,
     /// A hash of the first table that it changes, outside of triggers.
     pub(crate) target: Option<u64>,
     /// True if the action of a foreign key may change further rows.
@@ -164,6 +166,9 @@ fn judge_special(
             findings.changes_connection = true;
             findings.altered = (database_name == "main").then(|| table_name.to_owned());
         }
+        AuthAction::DropIndex { .. } => {
+            (findings.changes_connection, findings.drops_index) = (true, true);
+        }
         AuthAction::Analyze { .. }
         | AuthAction::CreateIndex { .. }
         | AuthAction::CreateTempIndex { .. }
@@ -172,7 +177,6 @@ fn judge_special(
         | AuthAction::CreateTempView { .. }
         | AuthAction::CreateTrigger { .. }
         | AuthAction::CreateVtable { .. }
-        | AuthAction::DropIndex { .. }
         | AuthAction::DropTempIndex { .. }
         | AuthAction::DropTempTable { .. }
         | AuthAction::DropTempTrigger { .. }

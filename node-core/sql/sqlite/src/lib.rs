@@ -11,12 +11,14 @@
 //! - SQLite opens no file of the machine, except unnamed temporary ones below a limit.
 //! - A script is one transaction, which it cannot end. Only a private session keeps one open between orders.
 //! - No statement can attach a database, or change how SQLite writes.
-//! - `unsafe` is in `vfs.rs`, `heap.rs` and `raw.rs` only.
+//! - `unsafe` is in `vfs.rs`, `heap.rs`, `raw.rs` and `vector/top_k.rs` only.
 //!
 //! Calls: rusqlite. Called by: tako-segments, which runs [`worker::serve`] in processes of its own.
 
+mod alter_column;
 mod btree;
 mod database;
+mod extension;
 mod functions;
 mod guard;
 #[allow(unsafe_code, reason = "SQLite takes an allocator through its C interface")]
@@ -28,16 +30,20 @@ mod program;
 #[allow(unsafe_code, reason = "rusqlite lacks some functions of SQLite's C interface")]
 mod raw;
 mod sandbox;
+mod schema;
 mod session;
 mod statements;
+mod vector;
 #[allow(unsafe_code, reason = "SQLite calls a VFS through C pointers")]
 mod vfs;
+mod words;
 pub mod worker;
 
 pub use btree::{in_tree_order, is_inner};
 pub use database::{
     Database, Page, PageSource, Pages, Room, page_bytes_of, page_of_file, split_file,
 };
+pub use extension::Extension;
 pub use functions::add as add_functions;
 pub use heap::set_memory_limit;
 pub use items::{Item, ItemKind, items, put_item};
@@ -53,7 +59,8 @@ pub use program::{
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
 pub use sandbox::confine;
 pub use session::{
-    Bounds, Limits, Moment, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary, VACUUM_MILLIS,
-    Value, WRONG_ARGUMENTS, is_vacuum, with_segment,
+    Bounds, Dump, Limits, Moment, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary,
+    VACUUM_MILLIS, Value, WRONG_ARGUMENTS, is_vacuum, with_segment,
 };
 pub use statements::{Extent, first_statement, skip_comments, split, statements_of};
+pub use vector::{adopt_vectors, watch_vectors};

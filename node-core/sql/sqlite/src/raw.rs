@@ -35,3 +35,13 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
     unsafe { ffi::sqlite3_randomness(N as i32, bytes.as_mut_ptr().cast()) };
     bytes
 }
+
+/// Appends a number as SQLite's `printf` writes it for `%g`.
+pub(crate) fn push_six_digits(text: &mut String, number: f64) {
+    let mut bytes = [0_u8; 32];
+    // SAFETY: the format takes one double, and SQLite writes at most the given length.
+    unsafe {
+        ffi::sqlite3_snprintf(bytes.len() as i32, bytes.as_mut_ptr().cast(), c"%g".as_ptr(), number)
+    };
+    text.extend(bytes.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)));
+}

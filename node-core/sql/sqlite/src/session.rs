@@ -6,6 +6,8 @@
 //! A session has one connection. No state of a script reaches the next one (`session/state.rs`).
 
 mod check;
+mod dump;
+mod extensions;
 mod failure;
 mod params;
 mod prepared;
@@ -38,14 +40,16 @@ pub use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::text::may_change_rows;
-use self::{
-    failure::{Failure, unsent},
-    prepared::KeptStatements,
-};
 pub use self::{
+    dump::Dump,
     program::{RESULT_TOO_LARGE, WRONG_ARGUMENTS},
     results::with_segment,
     vacuum::{VACUUM_MILLIS, is_vacuum},
+};
+use self::{
+    extensions::VectorIndexes,
+    failure::{Failure, unsent},
+    prepared::KeptStatements,
 };
 use crate::{
     Packed, Program, Statement,
@@ -154,12 +158,16 @@ pub struct Script {
     /// Leaves foreign keys unchecked, as clients of Trough expect.
     #[serde(skip_serializing_if = "Not::not")]
     pub ignores_foreign_keys: bool,
-    /// Runs no statements, but checks that the database has no damage and can be read.
+    /// Runs no statements, but checks that the database has no damage and can be read. There are rows only if it has
+    /// vector indexes in libSQL's form.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_check: bool,
     /// Runs no statements, but returns a compact copy of the database as its rows. It never goes to another node.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_copy: bool,
+    /// Runs no statements, but returns the database as SQL. Earlier releases run `sql`, which must therefore fail.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dump: Option<Dump>,
     /// Name of the sender's token, by which a node shares its processes fairly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
@@ -273,6 +281,7 @@ pub struct Session {
     is_stale: bool,
     /// True if the schema may call `changes()`; found out when it is needed.
     schema_counts: OnceCell<bool>,
+    vector_indexes: VectorIndexes,
     kept: RefCell<KeptStatements>,
     /// Microseconds after `begun` at which the script must end.
     ends_micros: Arc<AtomicU64>,
@@ -344,7 +353,7 @@ impl Session {
             )?;
         }
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, limits.value_bytes)?;
-        functions::add(&connection)?;
+        functions::add_over(&connection, database.clone())?;
         let (begun, ends_micros) = (Instant::now(), Arc::new(AtomicU64::new(u64::MAX)));
         let ends = ends_micros.clone();
         let is_late =
@@ -358,6 +367,7 @@ impl Session {
             guard,
             is_stale: false,
             schema_counts: OnceCell::new(),
+            vector_indexes: VectorIndexes::Unknown,
             kept: RefCell::default(),
             ends_micros,
             begun,
@@ -430,7 +440,8 @@ impl Session {
         let last_moment = self.start_the_clock(script, time_millis);
         let mut transaction = Transaction::default();
         let done =
-            self.check_foreign_keys(!script.ignores_foreign_keys).and_then(|()| {
+            self.meet_vector_indexes(!script.is_read_only, &mut transaction).and_then(|()| {
+                self.check_foreign_keys(!script.ignores_foreign_keys)?;
                 match script.is_read_only {
                     true => work(self, &mut transaction),
                     false => self.begin_and_commit(last_moment, || work(self, &mut transaction)),
@@ -493,6 +504,7 @@ impl Session {
         self.database.lock().set_read_only(script.is_read_only);
         self.database.lock().set_bounds(script.bounds);
         self.database.lock().fetch_until(last_moment);
+        self.database.lock().searches.begin_script(now, time_millis, script.time_millis);
         let ends = now - self.begun + Duration::from_millis(time_millis);
         self.ends_micros.store(ends.as_micros() as u64, Ordering::Relaxed);
         last_moment
@@ -509,6 +521,12 @@ impl Session {
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
         transaction: &mut Transaction,
     ) -> Result<Summary, Failure> {
+        if !script.is_read_only {
+            self.convert_vector_indexes(transaction)?;
+        }
+        if let Some(dump) = script.dump {
+            return self.send_dump(dump, sink).map(|()| Summary::default());
+        }
         if let Some(program) = &script.program {
             return self.run_program((script, program), sink, transaction);
         }
@@ -517,7 +535,7 @@ impl Session {
                 transaction.changes_connection = true;
                 self.send_compact_copy(sink).map(|()| Summary::default())
             }
-            _ if script.is_check => self.check().map(|()| Summary::default()),
+            _ if script.is_check => self.check(sink).map(|()| Summary::default()),
             Some(key) if !script.is_read_only => self.run_once(script, key, sink, transaction),
             _ => self.run_statements(script, sink, transaction),
         }
@@ -591,5 +609,7 @@ fn digest(script: &Script) -> i64 {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_of_extensions;
 #[cfg(test)]
 mod tests_of_scripts;

@@ -100,12 +100,16 @@ impl ChangeCalls for Router {
         client: &'a Arc<QuorumClient>,
         id: &'a SegmentId,
         head: &'a SegmentHead,
-    ) -> BoxFuture<'a, Result<(), SegmentError>> {
+    ) -> BoxFuture<'a, Result<Option<SegmentHead>, SegmentError>> {
         Box::pin(async move {
-            let time_millis = check_millis(head.bytes());
+            // A conversion and a copy may follow the check.
+            let time_millis = 3 * check_millis(head.bytes());
             let script = Script { is_read_only: true, time_millis, ..Script::default() };
-            let call = Call { script, is_check: true, ..Call::of(id) };
-            self.send(client, id, call, head.encode()).await.map(drop)
+            let call = Call { script, is_check: true, may_convert: true, ..Call::of(id) };
+            let converted = self.send(client, id, call, head.encode()).await?.rows.next().await?;
+            let converted =
+                converted.filter(|it| !it.is_empty()).map(|it| SegmentHead::decode(&it));
+            converted.transpose().map_err(|error| SegmentError::Unavailable(error.to_string()))
         })
     }
 }

@@ -33,7 +33,7 @@ impl Router {
         &self,
         client: &Arc<QuorumClient>,
         id: &SegmentId,
-        Call { script, is_export, is_check, change, condition, .. }: Call,
+        Call { script, is_export, is_check, may_convert, change, condition, .. }: Call,
         body: &Bytes,
     ) -> Result<Answer, SegmentError> {
         let head =
@@ -48,11 +48,20 @@ impl Router {
             return Ok(Answer { version: None, rows });
         }
         match &self.engine.resources.pool {
-            Some(pool) if is_check => {
+            Some(_) if is_check => {
                 let image = self.engine.resources.images.open(client, id, &head()?).await?;
                 let missing = || SegmentError::Unavailable("its parts are missing".into());
-                pool.check(&image.ok_or_else(missing)?).await?;
-                Ok(Answer { version: None, rows: Rows::Whole(Bytes::new()) })
+                let converted = match self.engine.check_upload(&image.ok_or_else(missing)?).await? {
+                    Some(_) if !may_convert => {
+                        let text = "the file has a vector index of libSQL; upgrade this proxy or client first";
+                        return Err(SegmentError::Invalid(text.into()));
+                    }
+                    Some(image) => {
+                        Box::pin(self.engine.write_image(client, id, image)).await?.encode()
+                    }
+                    None => Bytes::new(),
+                };
+                Ok(Answer { version: None, rows: Rows::Whole(converted) })
             }
             _ if is_export => {
                 let (version, url) = self.files(client).export_here(id).await?;

@@ -2,19 +2,20 @@
 //!
 //! The parts of a new content are written first, so another process can do that (`changes.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::{io::Write as _, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use bytes::Bytes;
+use futures::future::{BoxFuture, join};
 use serde::{Deserialize, Serialize};
 use tako_flatbuf::{Cause, SegmentHead};
 use tako_node_core::replication::QuorumClient;
 use tako_sqlite::{ScriptError, page_bytes_of, split_file};
 use tako_types::{Version, limits::SEGMENT_BYTES_MAX};
-use tokio::time::timeout;
+use tokio::{sync::mpsc, time::timeout};
 
 use super::Engine;
 use crate::{
-    base::{SegmentError, SegmentId, history_window, off_the_runtime},
+    base::{Rows, SegmentError, SegmentId, history_window, off_the_runtime},
     stored::{
         Image, SqliteFile, StoredHead, file_after, hash_file, note_deletion, note_digest, pack,
         points::{self, Leftovers},
@@ -74,28 +75,26 @@ impl Engine {
             let text = format!("a segment has at most {SEGMENT_BYTES_MAX} bytes");
             return Err(ScriptError::TooLarge(text).into());
         }
-        let image = if let Some(bytes) = file.in_memory().cloned() {
-            off_the_runtime(move || {
-                let (page_bytes, pages) = split_file(&bytes).map_err(SegmentError::Invalid)?;
-                let mut image = Image::default();
-                (image.page_bytes, image.count) =
-                    (page_bytes, u32::try_from(pages.len()).unwrap_or(u32::MAX));
-                for (number, page) in pages {
-                    image.pages.insert(number, pack(&page)?);
-                }
-                Ok::<_, SegmentError>(image)
-            })
-            .await??
-        } else {
-            let whole = file.clone();
-            let start = off_the_runtime(move || whole.read(0..whole.bytes().min(100))).await??;
-            let size = page_bytes_of(&start, file.bytes()).map_err(SegmentError::Invalid)?;
-            Image::of_file(file, size)
-        };
-        if let Some(pool) = &self.resources.pool {
-            pool.check(&image).await?;
+        let image = image_of(file).await?;
+        let converted = self.check_upload(&image).await?;
+        self.write_image(client, id, converted.unwrap_or(image)).await
+    }
+
+    /// Checks a database, if this process runs SQL. Returns the one to store in its place, if it has libSQL's graphs.
+    pub(crate) async fn check_upload(&self, image: &Image) -> Result<Option<Image>, SegmentError> {
+        let Some(pool) = &self.resources.pool else { return Ok(None) };
+        if !pool.check(image).await? {
+            return Ok(None);
         }
-        self.write_image(client, id, image).await
+        let (sender, copy) = mpsc::channel(4);
+        let (sent, file) = join(
+            Box::pin(pool.convert(image.clone(), sender)),
+            save(Rows::Begun(Bytes::new(), copy)),
+        )
+        .await;
+        let file = file?;
+        sent?;
+        image_of(file).await.map(Some)
     }
 
     /// [`Self::write_file`] for the pages of an image.
@@ -251,6 +250,38 @@ impl HeadChange {
     fn has_turn(&self) -> bool {
         matches!(self, Self::Replace(_, cause) if *cause == Cause::Vacuum as u8)
     }
+}
+
+async fn image_of(file: SqliteFile) -> Result<Image, SegmentError> {
+    let image = if let Some(bytes) = file.in_memory().cloned() {
+        off_the_runtime(move || {
+            let (page_bytes, pages) = split_file(&bytes).map_err(SegmentError::Invalid)?;
+            let mut image = Image::default();
+            (image.page_bytes, image.count) =
+                (page_bytes, u32::try_from(pages.len()).unwrap_or(u32::MAX));
+            for (number, page) in pages {
+                image.pages.insert(number, pack(&page)?);
+            }
+            Ok::<_, SegmentError>(image)
+        })
+        .await??
+    } else {
+        let whole = file.clone();
+        let start = off_the_runtime(move || whole.read(0..whole.bytes().min(100))).await??;
+        let size = page_bytes_of(&start, file.bytes()).map_err(SegmentError::Invalid)?;
+        Image::of_file(file, size)
+    };
+    Ok(image)
+}
+
+/// Saves the file that a script sends as its rows.
+pub(super) async fn save(mut rows: Rows) -> Result<SqliteFile, SegmentError> {
+    let mut file = off_the_runtime(tempfile::tempfile).await??;
+    while let Some(piece) = rows.next().await? {
+        file = off_the_runtime(move || file.write_all(&piece).map(|()| file)).await??;
+    }
+    let file = SqliteFile::from_disk(file).await?;
+    Ok(file)
 }
 
 /// Deletes the parts that a stored change has left. A client that leaves does not end that.

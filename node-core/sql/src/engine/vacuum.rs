@@ -5,7 +5,7 @@
 //! ```
 //! A commit could not do this for a large database, because it would change every page.
 
-use std::{io::Write as _, sync::Arc};
+use std::sync::Arc;
 
 use tako_flatbuf::{Cause, SegmentHead};
 use tako_node_core::replication::QuorumClient;
@@ -13,11 +13,11 @@ use tako_sqlite::{Program, Script, ScriptError, Statement};
 
 use super::{
     Engine,
-    replace::{Changed, HeadChange, or_delete},
+    replace::{Changed, HeadChange, or_delete, save},
 };
 use crate::{
-    base::{Answer, Rows, SegmentError, SegmentId, TRIES, off_the_runtime},
-    stored::{ContentId, Image, SqliteFile, StoredHead, load, points::measure_for},
+    base::{Answer, Rows, SegmentError, SegmentId, TRIES},
+    stored::{ContentId, Image, StoredHead, load, points::measure_for},
     update::Expected,
 };
 
@@ -56,12 +56,8 @@ impl Engine {
         }
         let copy =
             Script { is_copy: true, is_read_only: true, time_millis, token, ..Script::default() };
-        let mut copy = self.reads.read(client, id, copy).await?;
-        let mut file = off_the_runtime(tempfile::tempfile).await??;
-        while let Some(piece) = copy.rows.next().await? {
-            file = off_the_runtime(move || file.write_all(&piece).map(|()| file)).await??;
-        }
-        let file = SqliteFile::from_disk(file).await?;
+        let copy = self.reads.read(client, id, copy).await?;
+        let file = save(copy.rows).await?;
         let head = self.write_file(client, id, file).await?;
         let replaced = self.replace_content(client, id, turn.content, &head).await;
         let Changed { version, .. } = or_delete(client, id, &head, replaced).await?;

@@ -11,7 +11,7 @@ use super::{
 use crate::http::{access::Right, openapi::DOCUMENT};
 
 /// The routes for operators, and those that the description has under another name or cannot express.
-const UNDESCRIBED_PATHS: [&str; 12] = [
+const UNDESCRIBED_PATHS: [&str; 15] = [
     "/",
     "/page/{part}",
     "/metrics",
@@ -24,6 +24,9 @@ const UNDESCRIBED_PATHS: [&str; 12] = [
     "/db/{id}/",
     "/db/{id}/v2",
     "/db/{id}/v3",
+    "/db/{id}/health",
+    "/db/{id}/version",
+    "/health",
 ];
 const UNDESCRIBED_METHODS: [&str; 5] = ["LOCK", "UNLOCK", "PROPFIND", "MKCOL", "PUSH"];
 const UNDESCRIBED_HEADERS: [&str; 2] = ["content-encoding", "x-vinzclortho-context"];

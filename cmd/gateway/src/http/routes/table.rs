@@ -177,6 +177,13 @@ pub(super) static ROUTES: &[Route] = &[
     hrana("v2/pipeline").to(|gateway, head, body| run(db::post(gateway, head, body, Endpoint::Pipeline))),
     hrana("v3/pipeline").to(|gateway, head, body| run(db::post(gateway, head, body, Endpoint::Pipeline))),
     hrana("v3/cursor").to(|gateway, head, body| run(db::post(gateway, head, body, Endpoint::Cursor))),
+    get(DB, Driver).when(Ending("dump"))
+        .options(&["preserve_row_ids", "at"])
+        .to(|gateway, head, _| run(db::sqld::dump(gateway, head))),
+    get(DB, Driver).when(Ending("health")).strays(All)
+        .to(|gateway, _, _| run(cluster::on_healthz(gateway))),
+    get(DB, Driver).when(Ending("version")).strays(All)
+        .to(|_, _, _| run(db::sqld::version())),
 
     // Segments as a whole. The status page asks for the overview again and again, and must not wake the cluster.
     get("/segments/", Prefix(Read)).when(Switch("overview"))
@@ -262,6 +269,10 @@ pub(super) static ROUTES: &[Route] = &[
         .to(|gateway, _, _| run(openapi::document(gateway))),
     get("/healthz", Open).strays(All)
         .to(|gateway, _, _| run(cluster::on_healthz(gateway))),
+    get("/health", Open).strays(All)
+        .to(|gateway, _, _| run(cluster::on_healthz(gateway))),
+    get("/version", Open).strays(All)
+        .to(|_, _, _| run(db::sqld::version())),
     get("/readyz", Open).options(&["replicas"]).strays(All)
         .to(|gateway, head, _| run(cluster::on_readyz(gateway, &head.uri))),
     get("/metrics", Scope(Monitor)).strays(All)

@@ -164,3 +164,20 @@ fn a_dump_that_runs_on_a_copy_loses_no_write_of_another_client() {
     assert!(code == Some(0) || said.contains("others kept changing"), "{said}");
     assert_eq!(place.rows("s", "SELECT count(*) FROM log"), json!([[acknowledged]]));
 }
+
+#[test]
+fn libsqls_statements_run_at_the_server_and_on_a_copy() {
+    let place = Place::new();
+    let script = "CREATE TABLE t (v F32_BLOB(2), n); CREATE INDEX i ON t (libsql_vector_idx(v));
+        ALTER TABLE t ALTER COLUMN n TO n
+            DEFAULT 5;
+        INSERT INTO t (v) VALUES ('[1,0]'), ('[0,1]');
+        DELETE FROM t WHERE rowid IN vector_top_k('i', '[1,0]', 1);";
+    for (segment, first) in [("server", ""), ("copy", "PRAGMA writable_schema=ON;")] {
+        place.must_run(segment, &[], &format!("BEGIN; {first} {script} COMMIT;"));
+        let wrong = format!("BEGIN; {first} INSERT INTO t (v) VALUES ('[1]'); COMMIT;");
+        place.must_fail(segment, &[], &wrong, "dimensions are different");
+        let found = "SELECT id, n FROM vector_top_k('i', '[1,0]', 9), t";
+        assert_eq!(place.rows(segment, found), json!([[2, 5]]));
+    }
+}

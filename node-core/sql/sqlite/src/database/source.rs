@@ -113,6 +113,10 @@ impl Rest {
         Ok(())
     }
 
+    pub(super) fn room(&self) -> Room {
+        self.source.room()
+    }
+
     /// Keeps a page until [`Self::unpin`].
     pub(super) fn pin(&mut self, number: u32) {
         self.pinned.insert(number);

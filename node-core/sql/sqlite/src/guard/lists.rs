@@ -7,7 +7,7 @@ use std::{collections::HashSet, ffi::CStr, sync::LazyLock};
 use foldhash::fast::FixedState;
 
 /// Functions that use only their arguments, the segment, the clock or chance.
-const FUNCTIONS: [&str; 10] = [
+const FUNCTIONS: [&str; 11] = [
     // Scalar functions
     "abs changes char coalesce concat concat_ws format glob hex if ifnull iif instr last_insert_rowid length \
      like likelihood likely lower ltrim match nullif octet_length printf quote random randomblob replace round \
@@ -36,8 +36,11 @@ const FUNCTIONS: [&str; 10] = [
      django_datetime_cast_time django_datetime_extract django_datetime_trunc django_format_dtdelta django_regexp \
      django_time_diff django_time_extract django_time_trunc django_timestamp_diff lpad md5 rand repeat reverse \
      rpad sha1 sha224 sha256 sha384 sha512 stddev_pop stddev_samp uuidv4 uuidv7 var_pop var_samp",
+    // libSQL's
+    "libsql_vector_idx vector vector16 vector1bit vector32 vector64 vector8 vector_distance_cos vector_distance_l2 \
+     vector_extract vectorb16",
     // Tako's own
-    "buildredirectarray regexp seedcrawledstatus",
+    "buildredirectarray regexp seedcrawledstatus tako_check_vector",
     // `ALTER TABLE` calls these. SQLite hides them from scripts.
     "sqlite_add_constraint sqlite_check_type sqlite_drop_column sqlite_drop_constraint sqlite_fail \
      sqlite_find_constraint sqlite_rename_column sqlite_rename_quotefix sqlite_rename_table sqlite_rename_test",
@@ -56,7 +59,7 @@ pub(super) const REPLACED: [(&CStr, i32); 6] = [
 
 /// Modules of virtual tables. SQLite adds `json_each`, its relatives and `pragma_…` on their first use; the latter
 /// run a PRAGMA, which is judged like any other.
-pub(super) const MODULES: [&CStr; 9] = [
+pub(super) const MODULES: [&CStr; 10] = [
     c"dbstat",
     c"fts3",
     c"fts3tokenize",
@@ -66,6 +69,7 @@ pub(super) const MODULES: [&CStr; 9] = [
     c"fts5vocab",
     c"rtree",
     c"rtree_i32",
+    c"vector_top_k",
 ];
 
 /// The treatment of a PRAGMA.

@@ -3,7 +3,7 @@
 //! The text only chooses the place. SQLite decides if a statement writes, and if a transaction is still open.
 
 use super::{SETTINGS, Statement};
-use crate::{guard::switch, skip_comments};
+use crate::{guard::switch, words::words};
 
 /// More words than any statement has that is recognised whole.
 const WORDS_MAX: usize = 9;
@@ -118,33 +118,6 @@ fn setting(name: &str, value: &str) -> Option<StatementKind> {
 
 fn unquoted(word: &str) -> &str {
     word.trim_matches(['\'', '"', '`', '[', ']'])
-}
-
-/// The names, quoted texts and signs of a statement, without its comments.
-fn words(mut sql: &str) -> impl Iterator<Item = &str> {
-    std::iter::from_fn(move || {
-        sql = skip_comments(sql);
-        let is_letter =
-            |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '$') || !c.is_ascii();
-        let length = match sql.chars().next()? {
-            '[' => sql.find(']').map(|at| at + 1),
-            quote @ ('\'' | '"' | '`') => quoted(sql, quote),
-            first if is_letter(first) => sql.find(|c| !is_letter(c)),
-            _ => Some(1),
-        };
-        let word;
-        (word, sql) = sql.split_at(length.unwrap_or(sql.len()));
-        Some(word)
-    })
-}
-
-/// Length of the quoted text at the start, in which a doubled quote stands for one; `None` if it has no end.
-fn quoted(sql: &str, quote: char) -> Option<usize> {
-    let mut end = 0;
-    while sql[end..].starts_with(quote) {
-        end += sql[end + 1..].find(quote)? + 2;
-    }
-    Some(end)
 }
 
 #[cfg(test)]

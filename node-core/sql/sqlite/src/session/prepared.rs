@@ -44,6 +44,13 @@ impl KeptStatements {
         self.is_suspended = false;
     }
 
+    /// Drops all statements, and keeps no more of this script, because it may change the schema.
+    pub(super) fn suspend(&mut self, connection: &Connection) {
+        self.is_suspended = true;
+        self.inserts.clear();
+        connection.flush_prepared_statement_cache();
+    }
+
     /// Prepares a statement, or finds it. Only one that `may_repeat` is kept.
     pub(super) fn prepare<'a>(
         &mut self,
@@ -61,9 +68,7 @@ impl KeptStatements {
         let prepared = connection.prepare(sql).map(Prepared::Once);
         let findings = guard.take();
         if findings.is_special {
-            self.is_suspended = true;
-            self.inserts.clear();
-            connection.flush_prepared_statement_cache();
+            self.suspend(connection);
         }
         if may_repeat && !self.is_suspended && prepared.is_ok() && sql.len() <= SQL_BYTES_MAX {
             if self.inserts.len() == KEPT_MAX {

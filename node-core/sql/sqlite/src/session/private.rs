@@ -25,7 +25,10 @@ impl Session {
             ..Transaction::default()
         };
         let done = opening
-            .map_or(Ok(()), |opening| self.begin(script, opening))
+            .map_or(Ok(()), |opening| {
+                self.meet_vector_indexes(true, &mut transaction)?;
+                self.begin(script, opening)
+            })
             .and_then(|()| self.run_script(script, sink, &mut transaction));
         self.stop_the_clock();
         let done = done.map(drop).map_err(|failure| failure.judged_in(script, &self.limits));

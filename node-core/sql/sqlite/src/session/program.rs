@@ -14,6 +14,7 @@ use super::{
     together,
 };
 use crate::{
+    Extension,
     guard::Findings,
     output::PIECE_BYTES,
     program::{Counters, Description, End, Lines, Program, Statement},
@@ -117,7 +118,7 @@ impl Session {
 
 impl Transaction {
     /// Fails if other scripts share the transaction, because they would meet the change.
-    fn will_change_connection(&mut self) -> Result<(), Failure> {
+    pub(super) fn will_change_connection(&mut self) -> Result<(), Failure> {
         if self.is_shared {
             return Err(together::apart());
         }
@@ -138,6 +139,9 @@ impl Run<'_> {
         statement: &Statement,
     ) -> Result<(), Failure> {
         let Session { connection, guard, .. } = self.session;
+        if let Some(extension) = Extension::of(&statement.sql)? {
+            return self.extension(kept, statement, &extension);
+        }
         if calls_changes(&statement.sql) {
             self.lend_counters()?;
         }
@@ -168,6 +172,7 @@ impl Run<'_> {
             end.changes_rows = !prepared.readonly() && may_change_rows(&statement.sql);
             let before = self.counters.total_changes;
             self.step(prepared, statement, end.changes_rows)?;
+            self.session.follow_dropped_index(&findings)?;
             let Counters { changes, total_changes, .. } = self.counters;
             if self.doubts_keys() && findings.has_actions && changes < total_changes - before {
                 // A script is rolled back anyway.
@@ -178,6 +183,28 @@ impl Run<'_> {
             }
         }
         self.lines.end(&End { counters: self.counters, ..end });
+        Ok(())
+    }
+
+    /// Runs or describes one of libSQL's statements, which have neither parameters nor rows.
+    fn extension(
+        &mut self,
+        kept: &mut KeptStatements,
+        statement: &Statement,
+        extension: &Extension<'_>,
+    ) -> Result<(), Failure> {
+        let mut end = End { counters: self.counters, ..End::default() };
+        if statement.is_described {
+            let description =
+                Description { parameters: Vec::new(), is_explain: false, is_read_only: false };
+            end.description = Some(Box::new(description));
+        } else if statement.arguments.is_empty() && statement.named.is_empty() {
+            self.session.run_extension(extension, self.script, kept, self.transaction)?;
+        } else {
+            return Err(ScriptError::Sql(format!("{WRONG_ARGUMENTS}: it takes none")).into());
+        }
+        self.lines.columns(std::iter::empty());
+        self.lines.end(&end);
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use super::{
     text::{Statements, dot_command, may_insert, misplaced_vacuum},
     together,
 };
-use crate::{guard::Findings, output::Output, raw, skip_comments};
+use crate::{Extension, guard::Findings, output::Output, raw, skip_comments};
 
 /// PRAGMAs without effect that SQLite answers with the value in force.
 const ECHOED: [&str; 3] = ["busy_timeout", "journal_mode", "locking_mode"];
@@ -38,6 +38,8 @@ struct Run<'a> {
     answering: usize,
     rebuilds: Rebuilds,
     inserts: bool,
+    /// The connection's count of changes, without those of the script's own statements.
+    other_changes: u64,
     /// True between the script's own `BEGIN` and `COMMIT`.
     has_begun: bool,
 }
@@ -53,7 +55,6 @@ impl Session {
         let kept = &mut *self.kept.borrow_mut();
         kept.begin_script();
         raw::set_rowid(&self.connection, 0);
-        let before = self.connection.total_changes();
         let mut run = Run {
             session: self,
             script,
@@ -66,6 +67,7 @@ impl Session {
             answering: statements.answering(),
             rebuilds: Rebuilds::default(),
             inserts: false,
+            other_changes: self.connection.total_changes(),
             has_begun: false,
         };
         for (at, sql) in statements.all.iter().enumerate() {
@@ -83,12 +85,12 @@ impl Session {
                 statements.located(failure.judged(&self.limits), part.unwrap_or(skip_comments(sql)))
             })?;
         }
-        let Run { params, mut output, rebuilds, inserts, sink, .. } = run;
+        let Run { params, mut output, rebuilds, inserts, other_changes, sink, .. } = run;
         params.end()?;
         if let Some(refusal) = rebuilds.refusal(&self.connection)? {
             return Err(ScriptError::Constraint(refusal).into());
         }
-        let changes = self.connection.total_changes() - before;
+        let changes = self.connection.total_changes() - other_changes;
         output.end(changes, inserts.then(|| self.connection.last_insert_rowid()));
         sink(&output.take()).map_err(|error| unsent(&error))?;
         Ok(Summary { changes, is_repeated: false })
@@ -98,6 +100,12 @@ impl Session {
 impl Run<'_> {
     fn statement(&mut self, at: usize, sql: &str) -> Result<(), Failure> {
         let Session { connection, guard, .. } = self.session;
+        if let Some(extension) = Extension::of(sql)? {
+            let before = connection.total_changes();
+            self.session.run_extension(&extension, self.script, self.kept, self.transaction)?;
+            self.other_changes += connection.total_changes() - before;
+            return Ok(());
+        }
         // Without parameters, the values are in the text, so it seldom comes again.
         let may_repeat = !self.script.params.is_null();
         let (prepared, mut findings) = self.kept.prepare(connection, guard, sql, may_repeat);
@@ -146,7 +154,7 @@ impl Run<'_> {
                 let text = "a statement ended the transaction, so nothing of the script was stored";
                 Err(ScriptError::Sql(text.into()).into())
             }
-            stepped => stepped,
+            stepped => stepped.and_then(|()| self.session.follow_dropped_index(&findings)),
         }
     }
 

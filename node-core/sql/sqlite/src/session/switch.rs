@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{Limits, ScriptError, Session};
+use super::{Limits, ScriptError, Session, VectorIndexes};
 use crate::Database;
 
 impl Session {
@@ -33,6 +33,7 @@ impl Session {
     fn forget_database(&mut self) -> rusqlite::Result<()> {
         self.kept.take();
         self.schema_counts.take();
+        self.vector_indexes = VectorIndexes::Unknown;
         self.connection.flush_prepared_statement_cache();
         self.guard.trusting(|| self.connection.execute_batch("PRAGMA writable_schema=RESET"))?;
         // No statement holds a page any more, so this drops all of them.

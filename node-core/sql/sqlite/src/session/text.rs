@@ -87,7 +87,8 @@ pub(super) fn dot_command(sql: &str) -> Option<String> {
         "tables" => "send SELECT name FROM sqlite_schema WHERE type IN ('table', 'view')",
         "schema" | "fullschema" => "send SELECT sql FROM sqlite_schema",
         "indexes" | "indices" => "send SELECT name FROM sqlite_schema WHERE type = 'index'",
-        "dump" | "backup" | "save" => "GET /segments/<id> returns the database as a file",
+        "dump" => "GET /db/<id>/dump returns the database as SQL, and GET /segments/<id> as a file",
+        "backup" | "save" => "GET /segments/<id> returns the database as a file",
         "mode" | "headers" => "choose a format with ?format=",
         _ => "leave it out",
     };

@@ -40,7 +40,9 @@ impl Session {
     ) -> Result<(), Failure> {
         let unusable = |error| ScriptError::of_temporary(&error);
         let file = Arc::new(tempfile::tempfile().map_err(unusable)?);
-        let vacuum = || self.connection.execute_batch("VACUUM INTO 'copy'");
+        // With a disguised vector index, the tables would differ from their copies, and SQLite would number the rows anew.
+        let vacuum =
+            || self.connection.execute_batch("PRAGMA writable_schema=RESET; VACUUM INTO 'copy'");
         self.guard.trusting(|| vfs::with_copy(&file, vacuum))?;
         let (mut piece, mut at) = (vec![0; PIECE_BYTES], 0);
         loop {
