@@ -33,6 +33,7 @@ from harness.measurements import (
     sql,
     tracing,
     transactions,
+    vectors,
     watchers,
     working_set,
     zones,
@@ -40,7 +41,7 @@ from harness.measurements import (
 
 OF_VALUES = [compare, cluster, kumofs, listings, watchers, idle, tracing]
 OF_SIZES = [working_set, beyond_disk, growth, memory, nodes]
-OF_SQL = [sql, transactions, reports, segments, history, files, large, million]
+OF_SQL = [sql, transactions, reports, vectors, segments, history, files, large, million]
 OF_FAULTS_AND_MOVES = [scenario, refill, scaling, moving, zones, soak]
 MEASUREMENTS: dict[str, ModuleType] = {
     module.__name__.rpartition(".")[2].replace("_", "-"): module

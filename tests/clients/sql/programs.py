@@ -24,6 +24,11 @@ ENVIRONMENT = {
     "npm_config_update_notifier": "false",
     "CHECKPOINT_DISABLE": "1",
     "PRISMA_SCHEMA_ENGINE_BINARY": shutil.which("false"),
+    "MASTRA_TELEMETRY_DISABLED": "1",
+    "LANGSMITH_TRACING": "false",
+    "ORT_DISABLE_TELEMETRY": "1",
+    "HF_HUB_OFFLINE": "1",
+    "HF_HUB_CACHE": f"{TOOLS}/models",
     "NO_COLOR": "1",
 }
 
@@ -110,6 +115,35 @@ class Programs(unittest.TestCase):
         self.assertEqual(
             self.shell(f"{url} npx drizzle-kit migrate >&2; {url} node authors.js").count("id:"), 3
         )
+
+    def test_drizzle_alters_columns_and_keeps_all_rows(self):
+        schema = """import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
+            export const a = sqliteTable("a", { id: integer().primaryKey(), mail: text().unique(), name: %s });
+            export const b = sqliteTable("b", { a: integer().references(() => a.id, { onDelete: "cascade" }) });"""
+        for name, commands in [("pushed", ["push"]), ("migrated", ["generate", "migrate"])]:
+            credentials = {"url": f"http://127.0.0.1:{PORT}/db/{name}/"}
+            config = {"dialect": "turso", "schema": "schema.js", "dbCredentials": credentials}
+            (self.folder / "drizzle.config.json").write_text(json.dumps(config))
+            for column, sql in [
+                ("text()", "INSERT INTO a VALUES (1, 'x', 'Ann'); INSERT INTO b VALUES (1)"),
+                ("text().notNull().default('new')", "INSERT INTO a (id) VALUES (2)"),
+                ("text()", "INSERT INTO a (id) VALUES (3); SELECT name, a FROM a LEFT JOIN b ON a = id"),
+            ]:
+                (self.folder / "schema.js").write_text(schema % column)
+                self.shell("; ".join(f"npx drizzle-kit {command}" for command in commands))
+                answer = self.shell(f'curl --fail-with-body http://127.0.0.1:{PORT}/sql/{name} -d "{sql}"')
+            self.assertEqual(json.loads(answer)["rows"], [["Ann", 1], ["new", None], [None, None]])
+        self.assertIn("ALTER COLUMN", self.shell("cat drizzle/*.sql"))
+
+    def test_vectors(self):
+        self.follow("docs/guides/vectors.md")
+
+    def test_vector_stores_answer_as_on_libsql(self):
+        (self.folder / "node_modules").unlink()
+        (self.folder / "node_modules").symlink_to(TOOLS / "sql/vectors/node_modules")
+        shutil.copy(HERE / "vectors/stores.mjs", self.folder)
+        expected = self.shell("node stores.mjs file:stores.db")
+        self.assertEqual(self.shell(f"node stores.mjs http://127.0.0.1:{PORT}/db/stores/"), expected)
 
     def test_go(self):
         self.follow("docs/guides/go.md", "go")
