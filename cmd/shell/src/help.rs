@@ -115,7 +115,7 @@ pub fn translated(command: &str) -> Result<String, String> {
         }
         (".dump" | ".backup" | ".save", _) => {
             return Err(format!(
-                "{name} is a command of sqlite3; EXPORT FILE saves the segment as an SQLite file"
+                "{name} is a command of sqlite3; EXPORT FILE saves the segment as an SQLite file, and GET /db/<id>/dump returns it as SQL"
             ));
         }
         _ => {

@@ -107,7 +107,7 @@ impl std::fmt::Display for Refusal {
             Self::Unknown => f.write_str("the token is not known here"),
             Self::Invalid(why) => f.write_str(why),
             Self::Database => f.write_str(
-                "a signed token opens only its own database, at /db/<id>/ and /sql/<id>",
+                "a signed token opens only its own database, at /db/<id>/ and /sql/<id>; whole files, which the shell also needs for some dumps, take a token from the file of tokens",
             ),
             Self::Scope(scope) => write!(f, "the token lacks the scope `{}`", scope.as_str()),
             Self::Key => f.write_str("the token is for other keys"),

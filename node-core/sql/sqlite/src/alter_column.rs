@@ -89,6 +89,9 @@ impl<'a> AlterColumn<'a> {
                 "a STORED column, or the type of a key in a table WITHOUT ROWID, cannot be altered; rebuild the table {table}"
             )));
         }
+        if converts {
+            self.check_digits(connection, &new)?;
+        }
         // Rows that are older than `ADD COLUMN` lack the value, and would show the new default.
         let implied = old.implied_value()?;
         if implied != Value::Null && implied != new.implied_value()? {
@@ -106,7 +109,14 @@ impl<'a> AlterColumn<'a> {
         }
         vector::check_column(connection, &table, &self.column)?;
         if converts && !new.is_generated {
+            let before = self.orphans(connection)?;
             self.rewrite(connection, guard, "IS NOT ?1", &Value::Null)?;
+            if before < self.orphans(connection)? {
+                return Err(refusal(format!(
+                    "the new type would change values of {} so that a foreign key finds no row; correct them first",
+                    self.column
+                )));
+            }
         }
         Ok(())
     }
@@ -193,6 +203,34 @@ impl<'a> AlterColumn<'a> {
         self.meaning(&empty)
     }
 
+    /// Refuses a type that would round a long integer, such as an id.
+    fn check_digits(&self, connection: &Connection, new: &Meaning) -> Result<()> {
+        let (table, column) = (identifier(&self.table), identifier(&self.column));
+        let number = match new.affinity() {
+            "TEXT" | "BLOB" => return Ok(()),
+            number => number,
+        };
+        let sql = format!(
+            "SELECT digits FROM (SELECT ltrim({column}, '-0') AS digits FROM main.{table} WHERE typeof({column}) IN ('text', 'integer')) \
+             WHERE length(digits) > 15 AND digits NOT GLOB '*[^0-9]*' AND format('%d', CAST(digits AS {number})) <> digits LIMIT 1"
+        );
+        texts(connection, &sql, [])?.pop().map_or(Ok(()), |digits| {
+            Err(refusal(format!("the new type would round the value {digits:.40} of {column}; keep the type, or correct the value")))
+        })
+    }
+
+    /// The number of rows in the table and its children that lack their parent.
+    fn orphans(&self, connection: &Connection) -> Result<i64> {
+        let sql = "SELECT coalesce(sum((SELECT count(*) FROM pragma_foreign_key_check(t.name, 'main'))), 0) FROM main.sqlite_schema t \
+            WHERE t.type = 'table' AND EXISTS (SELECT 1 FROM pragma_foreign_key_list(t.name, 'main') k \
+            WHERE ?1 COLLATE NOCASE IN (t.name, k.\"table\"))";
+        match connection.query_row(sql, [&self.table], |row| row.get(0)) {
+            // Drizzle drops the unique indexes of the parents first.
+            Err(error) if error.to_string().contains("foreign key mismatch") => Ok(0),
+            count => count,
+        }
+    }
+
     /// Stores the values that pass a test once more, without triggers and checks. Pages whose bytes stay are not written.
     fn rewrite(
         &self,
@@ -220,11 +258,19 @@ impl<'a> AlterColumn<'a> {
 }
 
 impl Meaning {
-    /// A number for the way in which SQLite converts the column's values.
-    fn affinity(&self) -> Option<usize> {
+    /// The type to which SQLite converts the column's values.
+    fn affinity(&self) -> &'static str {
         let name = if self.type_name.is_empty() { "BLOB" } else { &self.type_name };
-        let rules = ["INT", "CHAR CLOB TEXT", "BLOB", "REAL FLOA DOUB"];
-        rules.iter().position(|parts| parts.split(' ').any(|part| name.contains(part)))
+        let rules = [
+            ("INT", "NUMERIC"),
+            ("CHAR CLOB TEXT", "TEXT"),
+            ("BLOB", "BLOB"),
+            ("REAL FLOA DOUB", "REAL"),
+        ];
+        let rule =
+            rules.into_iter().find(|(parts, _)| parts.split(' ').any(|part| name.contains(part)));
+        // In a STRICT table, ANY converts nothing.
+        rule.map_or(if name == "ANY" { "ANY" } else { "NUMERIC" }, |(_, affinity)| affinity)
     }
 
     /// The value that a row shows if it is older than the column.

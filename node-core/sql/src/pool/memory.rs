@@ -24,6 +24,8 @@ use super::Pool;
 
 /// Pace at which the processes are taken to grow at most. It decides when they are measured again.
 const BYTES_PER_MILLI: u64 = 4 << 20;
+/// The least room of all processes. One of them needs nearly that to scan a large database.
+const SCAN_BYTES: u64 = 48 << 20;
 const LOOK_MILLIS_MIN: u64 = 4;
 const LOOK_MILLIS_MAX: u64 = 500;
 /// A large process that was not used for this time gives its memory to the others.
@@ -111,7 +113,8 @@ impl Pool {
         let mut measured: Vec<_> = living.filter_map(|it| Some((it.bytes()?, it))).collect();
         measured.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         let used: u64 = measured.iter().map(|(bytes, _)| bytes).sum();
-        let room = memory.saturating_sub(private_bytes("self")?).max(memory / SQL_PART);
+        let room =
+            memory.saturating_sub(private_bytes("self")?).max(memory / SQL_PART).max(SCAN_BYTES);
         let for_pages = match used {
             _ if used < room / 3 => Room::Ample,
             _ if used < room / 2 => Room::Full,

@@ -11,7 +11,7 @@ use foldhash::fast::FixedState;
 
 use super::{HeldPages, Pages};
 
-/// Bytes of pages that a database may always hold.
+/// Bytes of pages that a database may hold unless memory is short.
 const ROOM_BYTES_MIN: usize = 32 << 20;
 /// Bytes of the newest fetched pages that stay in any case. SQLite may have them in its cache, and then change them.
 const FETCHED_BYTES_MIN: usize = 12 << 20;
@@ -99,8 +99,8 @@ impl Rest {
         pages.entry(number).or_insert_with(|| vec![0; page_bytes].into());
         self.room_bytes = match self.source.room() {
             Room::Ample => self.room_bytes.max((held.len() + pages.len()) * page_bytes),
-            Room::Full => self.room_bytes,
-            Room::Short => ROOM_BYTES_MIN,
+            Room::Full => self.room_bytes.max(ROOM_BYTES_MIN),
+            Room::Short => FETCHED_BYTES_MIN,
         };
         // Before the new pages come, so that none of them leaves.
         self.make_room(page_bytes, held);
@@ -192,7 +192,7 @@ mod tests {
         rest.pin(2);
         assert_eq!(read(&mut rest, &mut held, Room::Full, 2_000), (1_001, true, true));
         rest.unpin();
-        assert_eq!(read(&mut rest, &mut held, Room::Short, 3_000), (513, true, false));
+        assert_eq!(read(&mut rest, &mut held, Room::Short, 3_000), (194, true, false));
         rest.renew(9_000, PAGE_BYTES, &mut held);
         assert_eq!(read(&mut rest, &mut held, Room::Full, 4_000), (513, false, false));
     }

@@ -60,6 +60,13 @@ impl Failure {
                 "{text}: a text, a blob, and a whole row each have at most {} MiB",
                 limits.value_bytes >> 20
             )),
+            Some(ErrorCode::DatabaseCorrupt)
+                if text.to_ascii_lowercase().ends_with("near \"rowid\": syntax error") =>
+            {
+                ScriptError::Sql(format!(
+                    "{text}; libSQL's RANDOM ROWID is not available, so load a dump without these words"
+                ))
+            }
             Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
                 ScriptError::Damaged(text)
             }

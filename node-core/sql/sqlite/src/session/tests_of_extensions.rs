@@ -179,7 +179,10 @@ fn bad_vectors_and_indexes_are_errors_of_their_statement() {
             ("SELECT * FROM vector_top_k('j', '[1,2]', 1)", "index not found"),
             ("SELECT * FROM vector_top_k('i', '[1,2]')", "a vector, and k"),
             (INDEX, "already exists"),
-            ("CREATE INDEX j ON t (libsql_vector_idx((v))) WHERE id > unixepoch()", "present time"),
+            (
+                "CREATE INDEX j ON t ((libsql_vector_idx((v)))) WHERE id > unixepoch()",
+                "present time",
+            ),
             ("CREATE INDEX j ON bad (libsql_vector_idx(v))", "where rowid = 1"),
             ("CREATE INDEX j ON t (libsql_vector_idx(body))", "column type: TEXT"),
             ("CREATE INDEX j ON t (id, libsql_vector_idx(v))", "exactly one column"),
@@ -320,6 +323,19 @@ fn a_new_type_converts_the_values_so_that_later_indexes_stay_sound() {
         session,
         &[
             ("INSERT INTO t (k) VALUES (1)", "UNIQUE"),
+            (
+                "UPDATE t SET b = '12345678901234567890123'; ALTER TABLE t ALTER COLUMN b TO b INT",
+                "would round",
+            ),
+            (
+                "UPDATE t SET a = 9007199254740993; ALTER TABLE t ALTER COLUMN a TO a REAL",
+                "would round",
+            ),
+            (
+                "CREATE TABLE p (k TEXT PRIMARY KEY); INSERT INTO p VALUES ('01'); UPDATE t SET b = '01'; \
+                 ALTER TABLE t ALTER COLUMN b TO b INT REFERENCES p",
+                "finds no row",
+            ),
             (
                 "CREATE TABLE w (k TEXT PRIMARY KEY) WITHOUT ROWID; ALTER TABLE w ALTER COLUMN k TO k INT PRIMARY KEY",
                 "rebuild",

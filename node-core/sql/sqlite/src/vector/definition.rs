@@ -71,6 +71,7 @@ impl Definition {
     }
 
     fn parse_foreign(&mut self, mut rest: Reader<'_>) -> Option<()> {
+        let brackets = std::iter::from_fn(|| rest.take(&["("])).count();
         rest.word().filter(|it| is_marker(it))?;
         rest.take(&["("])?;
         let mut column = words(rest.item()).skip_while(|it| *it == "(");
@@ -79,7 +80,7 @@ impl Definition {
             .filter(|it| !it.starts_with('\'') && column.all(|it| it == ")"))?
             .to_owned();
         self.parse_options(&mut rest)?;
-        rest.take(&[")"])?;
+        (0..=brackets).try_for_each(|_| rest.take(&[")"]))?;
         rest.take(&["asc"]).or_else(|| rest.take(&["desc"]));
         rest.take(&[")"])?;
         self.condition = rest.take(&["where"]).map(|()| rest.item().to_owned());
