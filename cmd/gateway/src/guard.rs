@@ -168,7 +168,7 @@ fn unknown_host(host: &HeaderValue) -> Problem {
 }
 
 /// Keeps a browser from running an answer's scripts, and from guessing another type for it. Only the
-/// status page sets a policy of its own.
+/// console sets a policy of its own.
 fn sandboxed(mut answer: Response) -> Response {
     let headers = answer.headers_mut();
     headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static("sandbox"));

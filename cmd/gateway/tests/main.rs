@@ -6,6 +6,7 @@ mod common;
 
 mod access;
 mod batch;
+mod browse;
 mod changes;
 mod connections;
 mod db;

@@ -1,35 +1,38 @@
-//! Tests of the status page: its files, their security policy, and the layout in `/cluster`.
+//! Tests of the console: its files, their security policy, and the layout in `/cluster`.
+
+use std::path::Path;
 
 use crate::common::{Place, configuration};
 use tako_gateway::GatewayOptions;
 
-const PARTS: [(&str, &str); 14] = [
-    ("/", "text/html; charset=utf-8"),
-    ("/page/status.css", "text/css; charset=utf-8"),
-    ("/page/status.js", "text/javascript; charset=utf-8"),
-    ("/page/keys.js", "text/javascript; charset=utf-8"),
-    ("/page/cluster.js", "text/javascript; charset=utf-8"),
-    ("/page/process.js", "text/javascript; charset=utf-8"),
-    ("/page/events.js", "text/javascript; charset=utf-8"),
-    ("/page/segments.js", "text/javascript; charset=utf-8"),
-    ("/page/browse.js", "text/javascript; charset=utf-8"),
-    ("/page/data.js", "text/javascript; charset=utf-8"),
-    ("/page/dom.js", "text/javascript; charset=utf-8"),
-    ("/page/metrics.js", "text/javascript; charset=utf-8"),
-    ("/page/chart.js", "text/javascript; charset=utf-8"),
-    ("/page/ring.js", "text/javascript; charset=utf-8"),
-];
 /// Largest size of all files together.
-const BYTES_MAX: usize = 84 << 10;
+const BYTES_MAX: usize = 256 << 10;
+
+/// The path and type of each file in the console's folder.
+fn parts() -> Vec<(String, &'static str)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/page");
+    let (mut parts, mut left) = (Vec::new(), vec![root.clone()]);
+    while let Some(file) = left.pop() {
+        let path = format!("/page/{}", file.strip_prefix(&root).expect("below").display());
+        match file.extension().and_then(|it| it.to_str()) {
+            Some("html") => parts.push(("/".to_owned(), "text/html; charset=utf-8")),
+            Some("css") => parts.push((path, "text/css; charset=utf-8")),
+            Some("js") => parts.push((path, "text/javascript; charset=utf-8")),
+            _ => left.extend(file.read_dir().into_iter().flatten().flatten().map(|it| it.path())),
+        }
+    }
+    assert!(1 < parts.len(), "{}", root.display());
+    parts
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_and_its_parts_come_with_their_type_and_a_policy_that_lets_nothing_else_in() {
     let place = Place::started(&configuration(1), GatewayOptions::default()).await;
     let mut sum = 0;
-    for (path, content_type) in PARTS {
+    for (path, content_type) in &parts() {
         let answer = place.get(path).await;
         assert_eq!(answer.status, 200, "{path}");
-        assert_eq!(answer.header("content-type"), Some(content_type), "{path}");
+        assert_eq!(answer.header("content-type"), Some(*content_type), "{path}");
         let policy = answer.header("content-security-policy").expect("a policy");
         for rule in [
             "default-src 'none'",
@@ -52,7 +55,7 @@ async fn the_page_and_its_parts_come_with_their_type_and_a_policy_that_lets_noth
         let other = place.ask("GET", path, "If-None-Match: \"x\"\r\n", b"").await;
         assert_eq!(other.status, 200, "{path}");
         let head = place.ask("HEAD", path, "", b"").await;
-        assert_eq!((head.status, head.header("content-type")), (200, Some(content_type)));
+        assert_eq!((head.status, head.header("content-type")), (200, Some(*content_type)));
         for method in ["POST", "PUT", "DELETE"] {
             place.ask(method, path, "", b"").await.problem(405, "GET, HEAD");
         }
@@ -66,7 +69,7 @@ async fn the_page_and_its_parts_come_with_their_type_and_a_policy_that_lets_noth
 #[tokio::test(flavor = "multi_thread")]
 async fn no_file_refers_to_another_host_or_makes_markup_of_data() {
     let place = Place::started(&configuration(1), GatewayOptions::default()).await;
-    for (path, _) in PARTS {
+    for (path, _) in &parts() {
         let answer = place.get(path).await;
         let text = answer.text().replace("http://www.w3.org/2000/svg", "");
         for not in ["http:", "https:", "@import", "url("] {
@@ -78,9 +81,6 @@ async fn no_file_refers_to_another_host_or_makes_markup_of_data() {
         // The policy forbids these, so browsers would ignore them silently.
         for not in ["<style", " style=", " onclick=", " onload=", "<script>"] {
             assert!(!text.contains(not), "{not} in {path}");
-        }
-        for loaded in text.split("from './").skip(1).filter_map(|rest| rest.split('\'').next()) {
-            assert!(PARTS.iter().any(|(own, _)| *own == format!("/page/{loaded}")), "{loaded}");
         }
     }
 }

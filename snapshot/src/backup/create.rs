@@ -439,6 +439,27 @@ fn documents(objects: &[String]) -> Vec<BackupName> {
     names
 }
 
+impl Store {
+    /// The backups below this root, newest first, each with the time in microseconds at which the store took it: one
+    /// LIST.
+    ///
+    /// # Errors
+    /// [`BackupError`] of the store.
+    pub async fn backup_times(&self) -> Result<Vec<(u64, BackupName)>, BackupError> {
+        let folder = self.path(FOLDER);
+        let listed = self.list_all(&folder).await?;
+        let times = listed.iter().filter_map(|meta| {
+            let mut parts = meta.location.prefix_match(&folder)?;
+            let name = BackupName::new(parts.next()?.as_ref()).ok()?;
+            let micros = u64::try_from(meta.last_modified.timestamp_micros()).unwrap_or(0);
+            (parts.next()?.as_ref() == DOCUMENT).then_some((micros, name))
+        });
+        let mut times: Vec<_> = times.collect();
+        times.sort_by(|one, other| other.cmp(one));
+        Ok(times)
+    }
+}
+
 fn exists(name: &BackupName) -> BackupError {
     BackupError::Exists(format!("there is a backup `{name}` already"))
 }

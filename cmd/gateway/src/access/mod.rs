@@ -32,6 +32,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use serde_json::{Value, json};
 pub use signed::Claims;
 use tako_segments::Bounds;
 pub use tokens::{Scope, TokensError, digest_of};
@@ -259,6 +260,25 @@ impl Grant {
             Shown::OfFile(token) => &token.name,
             Shown::Signed(token) => &token.name,
         }
+    }
+
+    /// The token's name and rights, as `/token` gives them.
+    pub(crate) fn rights(&self) -> Value {
+        let (mut rights, mut scopes) = (json!({ "name": self.name() }), Scope::ALL.to_vec());
+        match &self.token {
+            Shown::OfFile(token) => {
+                scopes.retain(|scope| token.has(*scope));
+                if let Some(all) = &token.prefixes {
+                    rights["prefixes"] = all.iter().map(|it| String::from_utf8_lossy(it)).collect();
+                }
+            }
+            Shown::Signed(token) => {
+                scopes.retain(|scope| token.has(*scope));
+                rights["database"] = token.database.as_str().into();
+            }
+        }
+        rights["scopes"] = scopes.into_iter().map(Scope::as_str).collect();
+        rights
     }
 
     /// True for a signed token.

@@ -37,6 +37,8 @@ pub enum Scope {
 }
 
 impl Scope {
+    pub(crate) const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Monitor, Self::Admin];
+
     /// The scope's name in the file.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -107,7 +109,7 @@ pub(super) struct Token {
     pub(super) digest: [u8; 32],
     scopes: Vec<Scope>,
     /// `None` covers all keys.
-    prefixes: Option<Vec<Vec<u8>>>,
+    pub(super) prefixes: Option<Vec<Vec<u8>>>,
     rate: Option<Rate>,
 }
 

@@ -9,10 +9,12 @@
 use std::sync::Arc;
 
 use axum::{
+    Json,
     http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use serde_json::{Value, json};
 
 use super::{
     key::{Plus, decode},
@@ -24,13 +26,15 @@ use crate::{
     access::{Access, Grant, Refusal, Scope},
 };
 
-/// The token that a route needs. Only [`Self::Database`] and [`Self::Driver`] admit a signed one.
+/// The token that a route needs. Only [`Self::Own`], [`Self::Database`] and [`Self::Driver`] admit a signed one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Right {
     /// None.
     Open,
     /// Any valid one.
     Token,
+    /// Any valid one, because the route tells only of that token.
+    Own,
     /// One with this scope, for any keys.
     Scope(Scope),
     /// One with this scope for the key or id in the path.
@@ -66,9 +70,9 @@ pub(super) fn authorize(
     let grant = counted_grant(gateway, access, &head.headers)?;
     let key = head.uri.path().strip_prefix(folder).unwrap_or_default();
     match right {
-        Right::Database if grant.is_signed() => Ok(()),
+        Right::Own | Right::Database if grant.is_signed() => Ok(()),
         _ if grant.is_signed() => Err(Refusal::Database),
-        Right::Open | Right::Driver | Right::Token => Ok(()),
+        Right::Open | Right::Driver | Right::Token | Right::Own => Ok(()),
         Right::Scope(scope) => grant.may(scope),
         Right::Key(scope) => check_key(gateway, &grant, scope, key),
         Right::Database => check_key(gateway, &grant, Scope::Read, key),
@@ -114,6 +118,12 @@ pub(crate) fn allowed(head: &Parts, scope: Scope, prefix: &str) -> Result<(), Pr
 pub(super) fn may_use(head: &Parts, scope: Scope, id: &str) -> Result<(), Problem> {
     let Some(grant) = head.extensions.get::<Grant>() else { return Ok(()) };
     grant.may_use(scope, id.as_bytes()).map_err(|refusal| forbidden(&refusal))
+}
+
+/// `/token`: the rights of the request's token. A process without tokens gives all.
+pub(super) async fn rights(head: &Parts) -> Json<Value> {
+    let all = || json!({ "scopes": Scope::ALL.map(Scope::as_str) });
+    Json(head.extensions.get::<Grant>().map_or_else(all, Grant::rights))
 }
 
 fn forbidden(refusal: &Refusal) -> Problem {

@@ -201,6 +201,12 @@ async fn told(line: usize, response: Response) -> (Value, Option<Bytes>) {
         if let Some(encoding) = header("content-encoding") {
             text["content_encoding"] = encoding.into();
         }
+        let expiry = header("x-tako-ttl").and_then(|ttl| ttl.strip_prefix("until="));
+        for (field, number) in [("flags", header("x-tako-flags")), ("expires_at", expiry)] {
+            if let Some(number) = number.and_then(|number| number.parse::<u64>().ok()) {
+                text[field] = number.into();
+            }
+        }
         return (text, Some(body));
     } else if !head.status.is_success() {
         let problem: Value = serde_json::from_slice(&body).unwrap_or_default();

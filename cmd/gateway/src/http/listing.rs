@@ -6,6 +6,7 @@
 //! Invariant: a client can recognise an incomplete answer. As JSON it is cut off and does not
 //! parse; as lines, its last line has an `error`.
 
+pub(super) mod browse;
 #[cfg(any(test, feature = "testing"))]
 pub(super) mod fuzz;
 

@@ -5,7 +5,7 @@
 
 use std::{
     sync::{Arc, LazyLock, atomic::Ordering},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use axum::{
@@ -39,6 +39,10 @@ static SINCE: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// Starts the uptime; call it when the process begins to serve.
 pub(crate) fn begin() {
     LazyLock::force(&SINCE);
+}
+
+pub(super) fn uptime() -> Duration {
+    SINCE.elapsed()
 }
 
 pub(super) async fn on_metrics(State(gateway): State<Arc<Gateway>>) -> Response {
@@ -100,11 +104,7 @@ fn write(serving: &QuorumClient, out: &mut Families) {
     let (replica_client, own) = (serving.replica_client(), serving.metrics());
     let current = replica_client.config.current();
     let is_asleep = super::sleep::is_asleep(serving);
-    out.gauge(
-        "tako_uptime_seconds",
-        "Since the process began to serve.",
-        SINCE.elapsed().as_secs_f64(),
-    );
+    out.gauge("tako_uptime_seconds", "Since the process began to serve.", uptime().as_secs_f64());
     out.gauge(
         "tako_ready",
         "1 when every partition has its quorums, or the cluster sleeps.",

@@ -1,6 +1,7 @@
 //! HTTP routes and their handlers. `routes/table.rs` lists them, and docs/guides/http.md documents them for users.
 
 mod access;
+mod backups;
 mod batch;
 mod body;
 mod changes;
@@ -17,6 +18,7 @@ mod key;
 mod lag;
 mod layout;
 mod listing;
+mod members;
 mod metrics;
 mod openapi;
 mod outgoing;
@@ -32,6 +34,7 @@ mod sleep;
 mod sql;
 mod store;
 mod traced;
+mod traffic;
 mod values;
 
 use std::sync::Arc;

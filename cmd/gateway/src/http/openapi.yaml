@@ -114,6 +114,7 @@ paths:
         - &limit {name: limit, in: query, description: 1000 by default., schema: {type: integer, minimum: 1}}
         - &lines {name: format, in: query, description: json by default., schema: {type: string, enum: [json, ndjson]}}
         - {name: values, in: query, description: Adds values of up to 16 KiB., schema: &flag {type: boolean}}
+        - {name: delimiter, in: query, description: 'Groups keys into folders that end with this text. A page may be short. Not with `values` or `format`.', schema: *text}
         - $ref: '#/components/parameters/r'
       responses:
         '200':
@@ -126,6 +127,7 @@ paths:
                 additionalProperties: false
                 properties:
                   values: &entries {type: array, items: {$ref: '#/components/schemas/Entry'}}
+                  folders: {type: array, items: {type: object, properties: {key: *text, key_base64: *text}}}
                   cursor: &pageCursor
                     type: string
                     description: An opaque token for the next page, which escaping does not change. The last page has none.
@@ -306,6 +308,7 @@ paths:
         - *lines
         - $ref: '#/components/parameters/r'
         - {name: deleted, in: query, description: Lists the deleted ones that have a history., schema: *flag}
+        - {name: search, in: query, description: 'Only ids that contain this text, with `database_bytes`. A page may be short. Not with `format`.', schema: *text}
         - {name: overview, in: query, description: 'Counts them, and names the largest and the busiest.', schema: *switch}
       responses:
         '200':
@@ -555,6 +558,18 @@ paths:
 
   /version:
     get: {operationId: getVersion, tags: [process], summary: Name the release, security: [], responses: {'200': {description: Its name.}}}
+  /token:
+    get:
+      operationId: getRights
+      tags: [process]
+      summary: Read the rights of the request's token
+      responses:
+        '200':
+          description: A process without tokens gives all scopes and no name.
+          content:
+            application/json:
+              schema: {type: object, required: [scopes], properties: {name: *text, scopes: *texts, prefixes: *texts, database: *text}}
+        default: *problem
   /healthz:
     get: {operationId: getHealth, tags: [process], summary: Check that the process runs, security: [], responses: {'200': {description: It runs.}}}
   /readyz:
@@ -630,4 +645,6 @@ components:
         expires_at: {type: integer, description: Microseconds since 1970.}
         value: *text
         value_base64: {type: string, description: Replaces a value that is not UTF-8.}
+        database_bytes: {type: integer, description: 'Only in a search: the size of the database as a file.'}
+        error: {type: string, description: 'Only in a search: why the size is unknown.'}
         deleted: {type: boolean, description: 'Only in the feed, and only if true.'}

@@ -1,8 +1,7 @@
-//! The status page: `/`, and the files that it loads from `/page/`. All are part of the program.
+//! The console: `/`, and the files that it loads from `/page/`. All are part of the program.
 //!
 //! This module owns the files' bytes, their types and the policy under which a browser runs them.
-//! The files hold no data: the page fetches it from `/cluster`, `/metrics` and `/events` of this
-//! process.
+//! The files hold no data: the console fetches it from the public routes of this process.
 
 use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request::Parts},
@@ -12,47 +11,76 @@ use axum::{
 use super::{key::path_parameter, problem::Problem};
 
 /// Browsers load only what this process serves, and run no script or style that stands inside the page.
+/// They also refuse to make markup of a text.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src 'self' data:; base-uri 'none'; form-action 'none'; \
-                      frame-ancestors 'none'";
+                      frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-/// A file of the page.
+/// A file of the console.
 struct Asset {
     name: &'static str,
-    content_type: &'static str,
     text: &'static str,
 }
 
-const PAGE: Asset = Asset {
-    name: "",
-    content_type: "text/html; charset=utf-8",
-    text: include_str!("page/status.html"),
-};
+macro_rules! assets {
+    ($($name:literal,)*) => {
+        &[$(Asset { name: $name, text: include_str!(concat!("page/", $name)) }),*]
+    };
+}
+
+const PAGE: Asset = Asset { name: "index.html", text: include_str!("page/index.html") };
 
 /// Files that the page loads, by their names below `/page/`.
-const PARTS: [Asset; 13] = [
-    Asset {
-        name: "status.css",
-        content_type: "text/css; charset=utf-8",
-        text: include_str!("page/status.css"),
-    },
-    script("status.js", include_str!("page/status.js")),
-    script("cluster.js", include_str!("page/cluster.js")),
-    script("process.js", include_str!("page/process.js")),
-    script("events.js", include_str!("page/events.js")),
-    script("segments.js", include_str!("page/segments.js")),
-    script("browse.js", include_str!("page/browse.js")),
-    script("keys.js", include_str!("page/keys.js")),
-    script("data.js", include_str!("page/data.js")),
-    script("dom.js", include_str!("page/dom.js")),
-    script("metrics.js", include_str!("page/metrics.js")),
-    script("chart.js", include_str!("page/chart.js")),
-    script("ring.js", include_str!("page/ring.js")),
+static PARTS: &[Asset] = assets![
+    "core/address.js",
+    "core/api.js",
+    "core/bytes.js",
+    "core/monitor.js",
+    "databases/actions.js",
+    "databases/database.js",
+    "databases/editor.js",
+    "databases/grid.js",
+    "databases/history.js",
+    "databases/list.js",
+    "databases/rows.js",
+    "databases/schema.js",
+    "databases/select.js",
+    "databases/sql.js",
+    "main.js",
+    "nodes/cluster.js",
+    "nodes/events.js",
+    "nodes/metrics.js",
+    "nodes/process.js",
+    "nodes/ring.js",
+    "nodes/view.js",
+    "overview/backups.js",
+    "overview/health.js",
+    "overview/traffic.js",
+    "overview/view.js",
+    "sign-in.js",
+    "styles/base.css",
+    "styles/cluster.css",
+    "styles/data.css",
+    "styles/frame.css",
+    "ui/chart.js",
+    "ui/code.js",
+    "ui/dialog.js",
+    "ui/dom.js",
+    "ui/format.js",
+    "ui/icons.js",
+    "ui/preview.js",
+    "ui/region.js",
+    "ui/widgets.js",
+    "values/edit.js",
+    "values/folders.js",
+    "values/list.js",
+    "values/live.js",
+    "values/remove.js",
+    "values/store.js",
+    "values/undo.js",
+    "values/upload.js",
+    "values/value.js",
 ];
-
-const fn script(name: &'static str, text: &'static str) -> Asset {
-    Asset { name, content_type: "text/javascript; charset=utf-8", text }
-}
 
 pub(super) async fn on_page(headers: &HeaderMap) -> Response {
     PAGE.answer(headers)
@@ -68,6 +96,14 @@ pub(super) async fn on_part(head: &mut Parts) -> Result<Response, Problem> {
 }
 
 impl Asset {
+    fn content_type(&self) -> &'static str {
+        match self.name.rsplit('.').next() {
+            Some("js") => "text/javascript; charset=utf-8",
+            Some("css") => "text/css; charset=utf-8",
+            _ => "text/html; charset=utf-8",
+        }
+    }
+
     /// Answers with the file, or with 304 if the browser has this version. `no-cache` makes
     /// browsers ask each time, so the page never runs with the script of another version.
     fn answer(&self, asked: &HeaderMap) -> Response {
@@ -83,7 +119,7 @@ impl Asset {
         let mut set = |name: HeaderName, value: &'static str| {
             headers.insert(name, HeaderValue::from_static(value));
         };
-        set(header::CONTENT_TYPE, self.content_type);
+        set(header::CONTENT_TYPE, self.content_type());
         set(header::CACHE_CONTROL, "no-cache");
         set(header::CONTENT_SECURITY_POLICY, POLICY);
         set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");

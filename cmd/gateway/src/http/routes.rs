@@ -204,7 +204,8 @@ fn unknown_path(head: &Parts) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "not found").detail(format!(
         "{method} {path} is unknown at this port; the main port of a node or proxy has /, /values/<key>, \
          /values/?prefix=, /changes/, /stat/<key>, /store/<key>, /sql/<id>, /db/<id>/, /segments/<id>, \
-         /schemas/<id>, /files, /batch, /cluster, /events, /log-level, /metrics, /healthz, /readyz and /openapi.json"
+         /schemas/<id>, /files, /batch, /token, /cluster, /traffic, /backups, /events, \
+         /log-level, /metrics, /healthz, /readyz and /openapi.json"
     ))
 }
 

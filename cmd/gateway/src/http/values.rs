@@ -77,6 +77,7 @@ pub(super) async fn get(gateway: &Gateway, head: &Parts) -> Result<Response, Pro
     let (record, share) = read_live(gateway, key, head, copies_for(head, 1)).await?;
     let mut headers = version_headers(record.version());
     put_media(&mut headers, record.content_type());
+    exact::put(&mut headers, record.head());
     let answer = value_answer(&head.method, &head.headers, headers, record.value());
     Ok(if share.bytes() == 0 { answer } else { Box::pin(holding(gateway, answer, share)).await })
 }

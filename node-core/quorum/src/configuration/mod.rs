@@ -28,7 +28,7 @@ pub use config_store::newest_kept;
 pub use events::log_changes;
 pub use foreign::Foreign;
 use parking_lot::Mutex;
-pub use source::{ConfigSource, SourceError, ask_coordinator, load_file};
+pub use source::{ConfigSource, SourceError, ask_coordinator, exchange, load_file};
 use tako_disk::{Blocking, Disk};
 use tako_types::{
     ClusterId, Epoch, Lineage,

@@ -133,13 +133,25 @@ pub async fn ask_coordinator(
     path: &str,
     body: Option<Bytes>,
 ) -> Result<Bytes, String> {
+    let method = if body.is_some() { "POST" } else { "GET" };
+    exchange(network, address, hyper::Request::builder().method(method).uri(path), body).await
+}
+
+/// Sends one request to a process of the cluster, and returns the body of the answer. The caller sets the deadline.
+///
+/// # Errors
+/// As [`ask_coordinator`].
+pub async fn exchange(
+    network: &dyn Network,
+    address: &str,
+    request: hyper::http::request::Builder,
+    body: Option<Bytes>,
+) -> Result<Bytes, String> {
     let stream = network.connect(address).await.map_err(|error| error.to_string())?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| error.to_string())?;
-    let request = hyper::Request::builder()
-        .method(if body.is_some() { "POST" } else { "GET" })
-        .uri(path)
+    let request = request
         .header(hyper::header::HOST, address)
         .body(Full::new(body.unwrap_or_default()))
         .map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! An overview of all segments, for the status page. Its cost is bounded, however many there are.
+//! An overview of all segments, for the console. Its cost is bounded, however many there are.
 
 use std::time::Duration;
 
@@ -12,7 +12,11 @@ use super::{
     partition::{PartitionTask, Work, Worked},
     partitions,
 };
-use crate::resources::rank;
+use crate::{
+    base::{SegmentError, SegmentId},
+    resources::rank,
+    stored::load_stored,
+};
 
 /// Number of segments from which on the others are only counted. A length may cost a read of the store.
 const MEASURED_MAX: u64 = 20_000;
@@ -59,6 +63,15 @@ impl ManyQueries {
         let found = overview.into_inner();
         let (largest, busiest) = (rank(found.largest), rank(found.busiest));
         Overview { complete: found.complete && counted.is_ok(), largest, busiest, ..found }
+    }
+
+    /// The length of one database as a file.
+    ///
+    /// # Errors
+    /// [`SegmentError`] if there is no such segment, or its head cannot be read.
+    pub async fn database_bytes(&self, id: &[u8]) -> Result<u64, SegmentError> {
+        let stored = load_stored(&self.client, &SegmentId::new(id)?).await?.unless_deleted();
+        stored.version.map(|_| stored.head.bytes()).ok_or(SegmentError::NotFound)
     }
 
     async fn survey(&self, partition: u16, prefix: &str, overview: &Mutex<Overview>) {

@@ -11,11 +11,13 @@ use super::{
 use crate::http::{access::Right, openapi::DOCUMENT};
 
 /// The routes for operators, and those that the description has under another name or cannot express.
-const UNDESCRIBED_PATHS: [&str; 15] = [
+const UNDESCRIBED_PATHS: [&str; 17] = [
     "/",
     "/page/{part}",
     "/metrics",
     "/cluster",
+    "/traffic",
+    "/backups",
     "/events",
     "/log-level",
     "/admin/claim",

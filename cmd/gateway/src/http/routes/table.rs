@@ -20,11 +20,14 @@ use super::route::{
 use crate::{
     access::Scope::{Admin, Monitor, Read, Write},
     http::{
-        access::Right::{AllKeys, Database, Driver, Key, Open, Prefix, Scope, Token},
-        batch, changes, claim, cluster,
+        access::{
+            self,
+            Right::{AllKeys, Database, Driver, Key, Open, Own, Prefix, Scope, Token},
+        },
+        backups, batch, changes, claim, cluster,
         db::{self, Endpoint},
         events, files, history, import, listing, metrics, openapi, page, profile, segments, sql,
-        store,
+        store, traffic,
         values::{self, dav, state_lock},
     },
     trough,
@@ -119,6 +122,10 @@ pub(super) static ROUTES: &[Route] = &[
     get("/stat/{*key}", Key(Read))
         .options(&["r"]).tolerates(OF_VALUE_WRITES).option_hint(KEY_HINT)
         .to(|gateway, head, _| run(values::stat(gateway, head))),
+    get("/values/", Prefix(Read)).when(Named("delimiter"))
+        .options(&["prefix", "after", "cursor", "limit", "r"])
+        .waits()
+        .to(|gateway, head, _| run(listing::browse::folders(gateway, head))),
     get("/values/", Prefix(Read))
         .options(&["prefix", "after", "cursor", "limit", "values", "r", "format"])
         .option_hint("to read a value, put its key after /values/")
@@ -185,10 +192,14 @@ pub(super) static ROUTES: &[Route] = &[
     get(DB, Driver).when(Ending("version")).strays(All)
         .to(|_, _, _| run(db::sqld::version())),
 
-    // Segments as a whole. The status page asks for the overview again and again, and must not wake the cluster.
+    // Segments as a whole. Monitors ask for the overview again and again, and must not wake the cluster.
     get("/segments/", Prefix(Read)).when(Switch("overview"))
         .options(&["prefix"]).strays(CacheBusters)
         .to(|gateway, head, _| run(segments::overview(gateway, head))),
+    get("/segments/", Prefix(Read)).when(Named("search"))
+        .options(&["prefix", "after", "cursor", "limit", "deleted", "r"])
+        .waits()
+        .to(|gateway, head, _| run(listing::browse::search(gateway, head))),
     get("/segments/", Prefix(Read))
         .options(&["prefix", "after", "cursor", "limit", "deleted", "r", "format"])
         .waits()
@@ -263,7 +274,7 @@ pub(super) static ROUTES: &[Route] = &[
     // The process. Load balancers probe the open paths, or these are the same everywhere and show no stored data.
     get("/", Open).strays(All)
         .to(|_, head, _| run(page::on_page(&head.headers))),
-    get("/page/{part}", Open).strays(All)
+    get("/page/{*part}", Open).strays(All)
         .to(|_, head, _| run(page::on_part(head))),
     get("/openapi.json", Open).strays(All)
         .to(|gateway, _, _| run(openapi::document(gateway))),
@@ -279,6 +290,12 @@ pub(super) static ROUTES: &[Route] = &[
         .to(|gateway, _, _| run(metrics::on_metrics(State(gateway.clone())))),
     get("/cluster", Scope(Monitor)).strays(All)
         .to(|gateway, _, _| run(cluster::on_cluster(State(gateway.clone())))),
+    get("/traffic", Scope(Monitor)).options(&["local"]).strays(CacheBusters)
+        .to(|gateway, head, _| run(traffic::answer(gateway, head))),
+    get("/backups", Scope(Monitor)).options(&["local"]).strays(CacheBusters)
+        .to(|gateway, head, _| run(backups::answer(gateway, head))),
+    get("/token", Own).strays(CacheBusters)
+        .to(|_, head, _| run(access::rights(head))),
     get("/events", Scope(Monitor)).options(&["run", "after", "limit", "wait"])
         .to(|gateway, head, _| run(events::of_gateway(gateway, &head.uri))),
     get("/log-level", Scope(Monitor)).strays(CacheBusters)

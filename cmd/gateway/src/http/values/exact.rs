@@ -1,8 +1,9 @@
-//! The headers with which a write gives a value exactly the expiry and the flags that it had before.
+//! The headers in which a read tells the expiry and the flags of a value, and a write gives it exactly these.
 
 use axum::http::{HeaderMap, HeaderName};
+use tako_flatbuf::RecordHead;
 
-use super::TTL;
+use super::{TTL, header_value};
 use crate::http::problem::Problem;
 
 const FLAGS: HeaderName = HeaderName::from_static("x-tako-flags");
@@ -23,4 +24,14 @@ pub(super) fn flags_of(headers: &HeaderMap) -> Result<u32, Problem> {
     let Some(value) = headers.get(FLAGS) else { return Ok(0) };
     let flags = value.to_str().ok().and_then(|text| text.parse().ok());
     flags.ok_or_else(|| Problem::invalid("X-Tako-Flags is no number of at most 32 bits"))
+}
+
+/// Sets the headers of a read, for a value that has flags or expires.
+pub(super) fn put(headers: &mut HeaderMap, head: &RecordHead) {
+    if head.flags != 0 {
+        headers.insert(FLAGS, head.flags.into());
+    }
+    if head.expires_at_micros != 0 {
+        headers.insert(TTL, header_value(&format!("until={}", head.expires_at_micros)));
+    }
 }

@@ -2,7 +2,7 @@
 // quantiles. All functions are pure. A value is `null` if the process does not report it: a proxy
 // has no votes. It is also `null` if nothing was measured: no requests, no latency.
 
-const OPERATIONS = ['read', 'write', 'change', 'sql'];
+export const OPERATIONS = ['read', 'write', 'change', 'sql'];
 /** Intervals between samples that a latency covers. With fewer, the 99th percentile jumps. */
 const LATENCY_SAMPLES = 5;
 
@@ -98,24 +98,18 @@ export function point(samples) {
   const rate = (after, before) =>
     after === null || after === undefined ? null : Math.max(0, after - (before ?? 0)) / passed;
   const sum = (values) => values.reduce((all, value) => all + value, 0);
-  const rates = (after, before) =>
-    after && sum(Object.keys(after).map((key) => rate(after[key], before?.[key])));
+  const rates = (after, before) => after && sum(Object.keys(after).map((key) => rate(after[key], before?.[key])));
   const earlier = samples.at(-1 - Math.min(LATENCY_SAMPLES, samples.length - 1));
   const latency = (q) =>
     Object.fromEntries(
-      OPERATIONS.map((operation) => [
-        operation,
-        quantile(q, earlier.buckets[operation], now.buckets[operation]),
-      ]),
+      OPERATIONS.map((operation) => [operation, quantile(q, earlier.buckets[operation], now.buckets[operation])]),
     );
   const waits = [...now.calls]
     .map(([node, after]) => ({ node, p99: quantile(0.99, earlier.calls.get(node) ?? [], after) }))
     .filter(({ p99 }) => p99 !== null);
   const votes =
     now.votes &&
-    Object.fromEntries(
-      Object.keys(now.votes).map((from) => [from, rate(now.votes[from], last.votes?.[from])]),
-    );
+    Object.fromEntries(Object.keys(now.votes).map((from) => [from, rate(now.votes[from], last.votes?.[from])]));
   const voted = votes && sum(Object.values(votes));
   const perSecond = Object.fromEntries(
     OPERATIONS.map((operation) => [operation, rate(now.counts[operation], last.counts[operation])]),

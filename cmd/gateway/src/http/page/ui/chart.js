@@ -2,7 +2,8 @@
 // This module owns the cursor, which the pointer or the arrow keys move. The legend then shows the
 // values at the cursor. A gap in the data is a gap in the line.
 
-import { DASH, clock, el, setText, svg } from './dom.js';
+import { el, setText, svg } from './dom.js';
+import { DASH, clock } from './format.js';
 
 /** Longest and shortest time that the chart covers, in seconds. */
 const SPAN_MAX = 300;
@@ -17,7 +18,11 @@ export class Chart {
   #width = 0;
 
   constructor({ title, note, series, format, base = 10, max = null }) {
-    Object.assign(this, { title, series, format, base, max });
+    this.title = title;
+    this.series = series;
+    this.format = format;
+    this.base = base;
+    this.max = max;
     this.values = series.map(() => el('b', {}, DASH));
     this.moment = el('span', { class: 'quiet' });
     this.picture = svg('svg', { role: 'img', tabindex: 0, height: HEIGHT });
@@ -38,12 +43,7 @@ export class Chart {
     this.figure = el(
       'figure',
       { class: 'card' },
-      el(
-        'figcaption',
-        {},
-        el('h3', {}, title, ' ', el('span', { class: 'quiet' }, note ?? '')),
-        this.moment,
-      ),
+      el('figcaption', {}, el('h3', {}, title, ' ', el('span', { class: 'quiet' }, note ?? '')), this.moment),
       el('ul', { class: 'legend' }, ...legend),
       this.picture,
     );
@@ -102,9 +102,7 @@ export class Chart {
     const cursor = this.#points.find((point) => point.at === this.#cursor);
     const shown = cursor ?? this.#points.at(-1);
     setText(this.moment, cursor ? clock(cursor.at * 1000) : '');
-    const texts = this.series.map(({ of }) =>
-      shown && !shown.gap ? this.format(of(shown)) : DASH,
-    );
+    const texts = this.series.map(({ of }) => (shown && !shown.gap ? this.format(of(shown)) : DASH));
     texts.forEach((text, at) => setText(this.values[at], text));
     const told = this.series.map(({ label }, at) => `${label} ${texts[at]}`).join(', ');
     this.picture.setAttribute('aria-label', `${this.title}: ${told}`);
@@ -114,9 +112,7 @@ export class Chart {
     const { last, span } = this.#span();
     const points = this.#points.filter((point) => last - span <= point.at);
     const x = (at) => EDGE.left + (inner - EDGE.left - EDGE.right) * (1 - (last - at) / span);
-    const values = points
-      .filter((point) => !point.gap)
-      .flatMap((point) => this.series.map(({ of }) => of(point)));
+    const values = points.filter((point) => !point.gap).flatMap((point) => this.series.map(({ of }) => of(point)));
     const ticks = scale(this.max ?? Math.max(0, ...values), this.base);
     const top = ticks.at(-1);
     const y = (value) => HEIGHT - EDGE.bottom - (HEIGHT - EDGE.bottom - EDGE.top) * (value / top);
@@ -124,18 +120,12 @@ export class Chart {
     for (const tick of ticks) {
       const d = `M${EDGE.left} ${y(tick)}H${inner - EDGE.right}`;
       drawn.push(svg('path', { class: 'grid', d }));
-      drawn.push(
-        svg('text', { class: 'tick end', x: EDGE.left - 7, y: y(tick) + 4 }, this.format(tick)),
-      );
+      drawn.push(svg('text', { class: 'tick end', x: EDGE.left - 7, y: y(tick) + 4 }, this.format(tick)));
     }
     for (const ago of [span, span / 2, 0]) {
       const place = ago === span ? '' : ago === 0 ? 'end' : 'middle';
       drawn.push(
-        svg(
-          'text',
-          { class: `tick ${place}`, x: x(last - ago), y: HEIGHT - 4 },
-          ago === 0 ? 'now' : `−${words(ago)}`,
-        ),
+        svg('text', { class: `tick ${place}`, x: x(last - ago), y: HEIGHT - 4 }, ago === 0 ? 'now' : `−${words(ago)}`),
       );
     }
     if (cursor) {

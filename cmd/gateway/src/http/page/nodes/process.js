@@ -1,20 +1,9 @@
 // Shows the work of the polled process as tiles and charts. This module owns the samples;
 // metrics.js computes rates and latencies.
 
-import { Chart } from './chart.js';
-import {
-  DASH,
-  byId,
-  bytes,
-  count,
-  el,
-  quoted,
-  seconds,
-  setNodes,
-  setText,
-  share,
-  whole,
-} from './dom.js';
+import { Chart } from '../ui/chart.js';
+import { byId, el, quoted, setNodes, setText } from '../ui/dom.js';
+import { DASH, bytes, count, seconds, share, whole } from '../ui/format.js';
 import { isRestart, point, sample } from './metrics.js';
 
 /** Samples of five minutes, and some more for the first latencies. */
@@ -28,7 +17,7 @@ const points = [];
 const OPERATIONS = [
   ['read', 'reads'],
   ['write', 'writes'],
-  ['change', 'changes'],
+  ['change', 'conditional'],
   ['sql', 'SQL'],
 ];
 const FROM = [
@@ -38,7 +27,8 @@ const FROM = [
 ];
 const perSecond = (value) => (value === null || value === undefined ? DASH : `${count(value)}/s`);
 
-const charts = {
+/** The charts of requests, for one process or for all. */
+export const requestCharts = () => ({
   rates: new Chart({
     title: 'Requests',
     note: 'per second',
@@ -55,6 +45,10 @@ const charts = {
     format: seconds,
     series: OPERATIONS.map(([name, label]) => ({ name, label, of: (point) => point.p99[name] })),
   }),
+});
+
+const charts = {
+  ...requestCharts(),
   waits: new Chart({
     title: 'Causes of latency',
     note: '99th percentile',
@@ -82,7 +76,7 @@ const charts = {
     })),
   }),
   uncovered: new Chart({
-    title: 'Uncovered',
+    title: 'Unstored',
     note: 'not in the object store yet',
     format: bytes,
     base: 1024,
@@ -147,12 +141,8 @@ export function showProcess(cluster) {
     const failed = now.journalFailed === 1;
     tiles.push(
       ['From memory', share(last?.memory), `${perSecond(last?.votes?.snapshot)} from snapshots`],
-      ['Uncovered', bytes(now.uncoveredBytes), `${count(now.uncoveredRecords)} records`],
-      [
-        'Snapshot age',
-        seconds(now.snapshotAge),
-        `${whole(now.steps)} steps here, ${whole(now.stepsFailed)} failed`,
-      ],
+      ['Unstored', bytes(now.uncoveredBytes), `${count(now.uncoveredRecords)} records`],
+      ['Snapshot age', seconds(now.snapshotAge), `${whole(now.steps)} steps here, ${whole(now.stepsFailed)} failed`],
       [
         'Journal',
         failed ? 'failed' : bytes(now.journalBytes),
@@ -168,8 +158,7 @@ export function showProcess(cluster) {
 function fillTiles(place, tiles) {
   tiles.forEach(([name, value, more, level], at) => {
     const tile =
-      place.children[at] ??
-      place.appendChild(el('div', {}, el('dt'), el('dd'), el('dd', { class: 'quiet' })));
+      place.children[at] ?? place.appendChild(el('div', {}, el('dt'), el('dd'), el('dd', { class: 'quiet' })));
     tile.className = `card ${level ?? ''}`;
     [name, value, more].forEach((text, n) => setText(tile.children[n], text));
   });

@@ -1,6 +1,7 @@
 // The event log of the polled process. The page fetches and keeps only the newest events.
 
-import { byId, clock, el } from './dom.js';
+import { byId, el } from '../ui/dom.js';
+import { clock } from '../ui/format.js';
 
 const EVENTS_MAX = 100;
 /** Above the number of any event: the answer says where the log ends. */

@@ -1,21 +1,8 @@
 // Shows the cluster as the polled process sees it: nodes, buckets, the ring and a migration. This
 // module owns the choice of the deployment that the ring shows during a migration.
 
-import {
-  DASH,
-  byId,
-  bytes,
-  el,
-  facts,
-  fill,
-  quoted,
-  seconds,
-  setNodes,
-  setText,
-  share,
-  swatch,
-  whole,
-} from './dom.js';
+import { byId, el, facts, fill, quoted, setNodes, setText, swatch } from '../ui/dom.js';
+import { DASH, bytes, seconds, share, whole } from '../ui/format.js';
 import { Ring } from './ring.js';
 
 const PHASES = [
@@ -84,15 +71,14 @@ const number = (text, title) => el('td', { class: 'number', title }, text);
 /** The node's id, with a link to its page if it has one. */
 function nodeName(node) {
   const plain = /^(?:[\w.-]+|\[[0-9A-Fa-f:.]+\]):\d+$/.test(node.http ?? '');
-  return plain ? el('a', { href: `//${node.http}/` }, node.id) : node.id;
+  return plain ? el('a', { href: `//${node.http}/#/nodes` }, node.id) : node.id;
 }
 
 function showNodes(cluster, looks) {
   const places = new Map(cluster.buckets.map((bucket, at) => [bucket.name, at]));
   const rows = cluster.nodes.map((node) => {
     const isOwn = node.id === cluster.process;
-    const place =
-      node.deployment === cluster.active_deployment ? (places.get(node.bucket) ?? -1) : -1;
+    const place = node.deployment === cluster.active_deployment ? (places.get(node.bucket) ?? -1) : -1;
     const elsewhere = node.deployment && node.deployment !== cluster.active_deployment;
     const heard = isOwn
       ? 'here'
@@ -128,7 +114,7 @@ function showNodes(cluster, looks) {
       number(bytes(node.journal_bytes)),
     );
   });
-  fill(byId('nodes').tBodies[0], rows);
+  fill(byId('nodes').querySelector('tbody'), rows);
 }
 
 function showBuckets(cluster) {
@@ -141,12 +127,9 @@ function showBuckets(cluster) {
     }),
   );
   const each = cluster.ring[0]?.length ?? 0;
-  setText(
-    byId('buckets-count'),
-    `${cluster.partitions} partitions, each on ${each} of ${cluster.buckets.length}`,
-  );
+  setText(byId('buckets-count'), `${cluster.partitions} partitions, each on ${each} of ${cluster.buckets.length}`);
   fill(
-    byId('buckets').tBodies[0],
+    byId('buckets').querySelector('tbody'),
     cluster.buckets.map((bucket, at) =>
       el(
         'tr',
@@ -166,11 +149,11 @@ function showRing() {
   if (!shown) return;
   const { cluster, looks, held } = shown;
   const move = cluster.migration;
-  const choice = byId('layout');
+  const choice = byId('layout-choice').querySelector('select');
   const names = [cluster.active_deployment];
   if (move) names.push(move.from === cluster.active_deployment ? move.to : move.from);
   const options = names.map((name) => el('option', {}, name));
-  if (options.length !== choice.length || options.some((it, at) => it.text !== choice[at].text)) {
+  if (options.length !== choice.length || options.some((it, at) => it.text !== choice.options[at].text)) {
     choice.replaceChildren(...options);
   }
   byId('layout-choice').hidden = !move;
@@ -222,9 +205,6 @@ function showMove({ migration, nodes, epoch, process, partitions }, looks) {
     migration.phase === 'leave'
       ? ['uncovered on old nodes', told.length ? String(uncovered) : DASH]
       : ['new nodes serving', `${up} of ${other.length}`],
-    [
-      'partitions past the barrier',
-      typeof barrier === 'number' ? `${barrier} of ${migration.moving}` : DASH,
-    ],
+    ['partitions past the barrier', typeof barrier === 'number' ? `${barrier} of ${migration.moving}` : DASH],
   ]);
 }

@@ -2,7 +2,7 @@
 // partition's buckets, the first one outermost. The thin outer edge shows if enough replicas serve.
 // This module owns the selected partition, which the pointer or the arrow keys choose.
 
-import { el, hued, quoted, setNodes, svg, swatch } from './dom.js';
+import { el, hued, quoted, setNodes, svg, swatch } from '../ui/dom.js';
 
 const OUTER = 110;
 const HEALTH = 5;
@@ -27,7 +27,8 @@ export class Ring {
   #hovered = null;
 
   constructor(picture, details) {
-    Object.assign(this, { picture, details });
+    this.picture = picture;
+    this.details = details;
     picture.addEventListener('pointermove', (event) => this.#hover(partitionOf(event)));
     picture.addEventListener('pointerleave', () => this.#hover(null));
     picture.addEventListener('click', (event) => {
@@ -80,10 +81,7 @@ export class Ring {
     });
     this.#levels = [];
     this.#mark = svg('path', { class: 'mark-of' });
-    this.middle = [
-      svg('text', { class: 'middle', y: 2 }),
-      svg('text', { class: 'middle small', y: 18 }),
-    ];
+    this.middle = [svg('text', { class: 'middle', y: 2 }), svg('text', { class: 'middle small', y: 18 })];
     this.picture.classList.toggle('seams', ring.length <= SEAMS_MAX);
     this.picture.replaceChildren(...groups, this.#mark, ...this.middle);
     this.#pinned = null;
@@ -95,8 +93,7 @@ export class Ring {
     const { ring, buckets, consistency } = this.#layout;
     const ids = ring[p].flatMap((bucket) => buckets[bucket].nodes);
     const serving = ids.filter((id) => this.#nodes.get(id)?.serves).length;
-    const needed =
-      { one: 1, available: 1, all: ids.length }[consistency] ?? Math.floor(ids.length / 2) + 1;
+    const needed = { one: 1, available: 1, all: ids.length }[consistency] ?? Math.floor(ids.length / 2) + 1;
     const level = serving === ids.length ? 'good' : needed <= serving ? 'warn' : 'bad';
     return { serving, of: ids.length, needed, level };
   }
@@ -141,12 +138,7 @@ export class Ring {
       this.#mark.setAttribute('d', '');
       this.#write(String(ring.length), ring.length === 1 ? 'partition' : 'partitions');
       const lines = summary.map(([count, words, level, sign]) =>
-        el(
-          'li',
-          {},
-          el('span', { class: `sign ${level}`, 'aria-hidden': 'true' }, sign),
-          ` ${count} ${words}`,
-        ),
+        el('li', {}, el('span', { class: `sign ${level}`, 'aria-hidden': 'true' }, sign), ` ${count} ${words}`),
       );
       setNodes(
         this.details,
