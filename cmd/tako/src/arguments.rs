@@ -9,6 +9,7 @@ use std::{
 };
 
 use clap::{Args, Parser, Subcommand};
+use tako_data::DataCommand;
 use tako_node_core::configuration::ConfigSource;
 use tako_types::config::{Address, parse_duration};
 
@@ -30,6 +31,7 @@ use crate::{
         token::TokenArgs,
     },
     failure::Failure,
+    help::{self, Group},
     logs::LogArgs,
     otlp::OtlpArgs,
     probes::ProbeArgs,
@@ -37,13 +39,21 @@ use crate::{
     signals::Notice,
 };
 
+const GROUPS: [Group; 5] = [
+    ("Work with values", &["get", "put", "ls", "rm", "watch", "export", "import"]),
+    ("Work with databases", &["db", "sql", "schema"]),
+    ("Run a cluster", &["cluster", "node", "proxy", "coordinator"]),
+    (
+        "Operate a cluster",
+        &["ctl", "check", "migrate", "autoscale", "token", "tls", "bench", "sim"],
+    ),
+    ("Set up your shell", &["completions", "man"]),
+];
+
 const AFTER_HELP: &str = "\
-Examples:
-  tako cluster                          run a whole cluster on this machine, with a proxy at port 8080
-  tako check examples/cluster.yaml      check a configuration, and show it with all defaults
-  tako node --id n1 --coordinator localhost:17400
-  tako migrate start --to bigger.yaml --wait
-  tako ctl backup create --store s3://bucket/prefix
+Commands for values and databases ask the node or proxy at --url or TAKO_URL, by default localhost:8080,
+with the token of --token-file or TAKO_TOKEN. --format json prints a result for programs.
+tako COMMAND --help has all options and more examples.
 
 Exit codes: 0 success; 1 a failed benchmark, a negative answer, or a bug; 2 invalid arguments or
 configuration; 3 something named was not found; 4 a conflict with another process; 5 an outdated
@@ -53,6 +63,7 @@ configuration; 6 something needed is unavailable (a port in use, the disk, the o
 /// A distributed key-value store that keeps its data in object storage.
 #[derive(Debug, Parser)]
 #[command(name = "tako", version = crate::VERSION, after_help = AFTER_HELP, max_term_width = 100)]
+#[command(help_template = help::template::<Command>(&GROUPS))]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) logs: LogArgs,
@@ -62,6 +73,8 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    #[command(flatten)]
+    Data(DataCommand),
     /// Run a whole cluster on this machine, in separate processes
     Cluster(ClusterArgs),
     /// Run one node: it stores data and serves clients
@@ -70,9 +83,9 @@ pub(crate) enum Command {
     Proxy(ProxyArgs),
     /// Run a coordinator: it publishes the configuration
     Coordinator(CoordinatorArgs),
-    /// Open a shell for SQL on one segment or many
+    /// Open a shell for SQL on one database or many
     Sql(SqlArgs),
-    /// Bring many segments to the newest of a folder's numbered scripts
+    /// Bring many databases to the newest of a folder's numbered scripts
     Schema(SchemaArgs),
     /// Check a configuration and show what it means
     Check(CheckArgs),

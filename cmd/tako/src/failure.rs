@@ -5,6 +5,7 @@
 use std::{error::Error, fmt, process::ExitCode};
 
 use tako_coordinator::CoordinatorError;
+use tako_data::DataError;
 use tako_node_core::{
     configuration::{AdoptError, SourceError},
     node::NodeError,
@@ -115,6 +116,12 @@ impl From<ProxyError> for Failure {
 
 impl From<CoordinatorError> for Failure {
     fn from(error: CoordinatorError) -> Self {
+        Self::of(error.kind(), &error)
+    }
+}
+
+impl From<DataError> for Failure {
+    fn from(error: DataError) -> Self {
         Self::of(error.kind(), &error)
     }
 }

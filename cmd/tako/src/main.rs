@@ -1,7 +1,7 @@
 //! `tako`: one binary for every process of a cluster, and for its tools.
 //!
 //! It owns arguments, logs, signals and wiring: parse → start what the arguments name → wait → exit code. The
-//! libraries do the actual work. Calls: tako-node-core, tako-gateway, tako-coordinator, tako-loadtest.
+//! libraries do the actual work. Calls: tako-data, tako-node-core, tako-gateway, tako-coordinator, tako-loadtest.
 
 /// Replaces the standard macro, which panics if standard output is closed.
 macro_rules! println {
@@ -21,6 +21,7 @@ mod command;
 mod descriptors;
 mod failure;
 mod given;
+mod help;
 mod http;
 mod listen;
 mod logs;
@@ -89,6 +90,9 @@ fn main() -> ExitCode {
 
 fn run(arguments: Arguments, events: Arc<EventLog>) -> Result<ExitCode, Failure> {
     let mut builder = match &arguments.command {
+        Command::Data(command) => {
+            return command.run().map(|()| ExitCode::SUCCESS).map_err(Failure::from);
+        }
         Command::Sql(args) => return command::sql::run(args),
         Command::Node(_) | Command::Proxy(_) => {
             descriptors::raise_limit();
@@ -112,7 +116,7 @@ fn run(arguments: Arguments, events: Arc<EventLog>) -> Result<ExitCode, Failure>
             Command::Node(args) => command::node::run(args, events).await,
             Command::Proxy(args) => command::proxy::run(args, events).await,
             Command::Coordinator(args) => command::coordinator::run(args, events).await,
-            Command::Sql(_) => unreachable!("the shell runs without this runtime"),
+            Command::Data(_) | Command::Sql(_) => unreachable!("these run without this runtime"),
             Command::Schema(args) => command::schema::run(args).await,
             Command::Check(args) => command::check::run(&args),
             Command::Migrate(args) => command::migrate::run(args).await,

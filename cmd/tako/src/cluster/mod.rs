@@ -45,7 +45,7 @@ const AFTER_HELP: &str = "\
 Examples:
   tako cluster                                   three nodes, a proxy at port 8080, data in ./var
   tako cluster examples/local_cluster.yaml -p 8080 -p 8081
-  tako cluster --memcached 11211                 also serve memcached clients, at port 11211
+  tako cluster --memcached-port 11211            also serve memcached clients, at port 11211
   tako cluster --tls certs --tokens tokens.yaml  with TLS and tokens (see tako tls, tako token)
   tako cluster --var /tmp/t --store s3://bucket/prefix    (with AWS_* in the environment)
 
@@ -64,7 +64,7 @@ pub(crate) struct ClusterArgs {
     #[arg(short = 'p', long = "proxy", value_name = "PORT", default_value = "8080", value_parser = port())]
     proxies: Vec<u16>,
     /// Memcached port of the first proxy; repeat it for those of more proxies
-    #[arg(long, value_name = "PORT", value_parser = port())]
+    #[arg(long = "memcached-port", alias = "memcached", value_name = "PORT", value_parser = port())]
     memcached: Vec<u16>,
     /// Folder for everything the cluster writes
     #[arg(long, value_name = "DIR", default_value = "./var")]

@@ -113,7 +113,7 @@ impl ClusterPlan {
         let mut ids = (1..).map(|n| format!("p{n}")).filter(|id| !taken(id));
         let proxies: Vec<_> = ids.by_ref().zip(&args.proxies).collect();
         if proxies.len() < args.memcached.len() {
-            let text = "there are more --memcached than --proxy ports; add a --proxy for each";
+            let text = "there are more --memcached-port than --proxy ports; add a --proxy for each";
             return Err(Failure::invalid(text));
         }
         let memcached = args.memcached.iter().map(Some).chain(std::iter::repeat(None));
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn port_0_is_refused_as_nobody_could_ask_there() {
-        for line in ["tako cluster -p 0", "tako cluster --memcached 0"] {
+        for line in ["tako cluster -p 0", "tako cluster --memcached-port 0"] {
             let refused = Arguments::try_parse_from(line.split(' ')).map(drop).expect_err(line);
             assert!(refused.to_string().contains("0 is not in 1..=65535"), "{refused}");
         }
@@ -288,7 +288,10 @@ mod tests {
             (CONFIG, "tako cluster c.yaml -p 7 -p 8"),
             (&with, "tako cluster c.yaml --store s3://b/p --insecure --log debug"),
             (&with, "tako cluster c.yaml --allow-host *.example"),
-            (&with, "tako cluster c.yaml --tls t --tokens t.yaml --memcached 9 --memcached-plain"),
+            (
+                &with,
+                "tako cluster c.yaml --tls t --tokens t.yaml --memcached-port 9 --memcached-plain",
+            ),
         ] {
             let plan = plan(config, line).expect("a plan");
             for process in &plan.processes {

@@ -26,7 +26,7 @@ const OFF: u8 = 1;
 const AFTER_HELP: &str = "\
 Examples:
   tako autoscale
-  tako autoscale --output json | jq .wanted
+  tako autoscale --format json | jq .wanted
 
 The master coordinator computes the number if the configuration has `autoscale`, such as
 `autoscale: {min: 3, max: 12, cpu: 60%}`. With --scale-command, it also sets it.

@@ -10,6 +10,11 @@ use crate::{failure::Failure, http::Http, security::AskArgs};
 
 /// Options of `tako bench`.
 #[derive(Debug, Args)]
+#[command(
+    mut_arg("output", |arg| arg.long("format").alias("output").value_name("FORMAT")),
+    mut_arg("urls", |arg| arg.short('u')),
+    after_help = "Examples:\n  tako bench --duration 30s --read-share 0.5"
+)]
 pub(crate) struct BenchCommandArgs {
     #[command(flatten)]
     bench: BenchArgs,

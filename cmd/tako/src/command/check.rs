@@ -27,7 +27,7 @@ const AFTER_HELP: &str = "\
 Examples:
   tako check examples/local_cluster.yaml
   tako check --memory 512MiB cluster.yaml
-  tako check --output json cluster.yaml | jq .deployments
+  tako check --format json cluster.yaml | jq .deployments
 
 Exit codes: 0 the configuration is valid; 2 it is invalid, and the message says where and why;
 3 the file cannot be read.";
@@ -40,7 +40,7 @@ pub(crate) struct CheckArgs {
     #[arg(value_name = "CONFIG")]
     config: PathBuf,
     /// Output format of the effective configuration
-    #[arg(long, value_enum, default_value_t = CheckFormat::Yaml)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = CheckFormat::Yaml)]
     output: CheckFormat,
     /// Show the shares of a node with this much memory [default: as for a node on this machine]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]

@@ -71,7 +71,7 @@ pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub(crate) coordinators: CoordinatorsArgs,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }
 

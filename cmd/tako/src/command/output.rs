@@ -21,6 +21,16 @@ pub(crate) enum Output {
     Json,
 }
 
+impl Output {
+    /// Prints a result in this format.
+    pub(crate) fn print(self, text: &str, json: &Value) -> Result<(), Failure> {
+        match self {
+            Self::Text => print(text),
+            Self::Json => print_json(json),
+        }
+    }
+}
+
 /// The error of the first line that [`say`] could not write.
 static CUT_SHORT: OnceLock<String> = OnceLock::new();
 

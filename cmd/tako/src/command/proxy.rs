@@ -29,7 +29,7 @@ use crate::{
 const AFTER_HELP: &str = "\
 Examples:
   tako proxy --coordinator localhost:17400
-  tako proxy --id p2 --coordinator c1.internal:4710 --host 0.0.0.0 --port 443 \
+  tako proxy --id p2 --coordinator c1.internal:4710 --listen 0.0.0.0 --port 443 \
     --tls /etc/tako/tls --tokens /etc/tako/tokens.yaml
 
 A proxy keeps no data. Run as many as you like behind a load balancer that asks /readyz. Known
@@ -55,7 +55,7 @@ pub(crate) struct ProxyArgs {
     #[command(flatten)]
     stop: StopArgs,
     /// Address to listen at
-    #[arg(long, value_name = "HOST", value_parser = host, default_value = "127.0.0.1")]
+    #[arg(long = "listen", alias = "host", value_name = "HOST", value_parser = host, default_value = "127.0.0.1")]
     host: String,
     /// HTTP port
     #[arg(short, long, value_name = "PORT", default_value_t = 8080)]

@@ -11,7 +11,8 @@ const INTRODUCTION: &str = "\
 # Commands
 
 Each command explains itself with `--help`, and its exit codes with `tako --help`. \
-A variable in the table stands for an option that the command line does not give.
+A variable in the table stands for an option that the command line does not give. \
+The [guide](../guides/command-line.md) shows the commands for data, and the earlier spellings of options.
 ";
 
 /// An option that at least this many commands have is described once, at the top.
@@ -71,13 +72,14 @@ fn page() -> String {
     for row in commands.iter().flat_map(|(_, command)| rows(command)) {
         *uses.entry(row).or_default() += 1;
     }
-    let is_common = |row: &String| COMMON_FROM <= uses[row];
+    let is_common = |row: &String| COMMON_FROM <= uses[row] && !row.contains("`--if-match");
     let mut page = INTRODUCTION.to_owned();
     page.push_str("\n## Options of many commands\n");
     table(&mut page, uses.keys().filter(|row| is_common(row)).cloned());
     for (path, command) in commands {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         let _ = write!(page, "\n## {path}\n{}.\n", cell(&about).trim_end_matches('.'));
+        page.extend(crate::help::example(command).map(|line| format!("\n```sh\n{line}\n```\n")));
         table(&mut page, rows(command).into_iter().filter(|row| !is_common(row)));
     }
     page

@@ -42,7 +42,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 const AFTER_HELP: &str = "\
 Examples:
   tako schema apply --prefix shop/ migrations
-  tako schema apply --segment shop/43 migrations      create one segment, or bring it up to date
+  tako schema apply --database shop/43 migrations     create one segment, or bring it up to date
 
 FOLDER has scripts such as 001_books.sql, or folders such as 20261121_books/migration.sql. The files of
 dbmate, Diesel, Drizzle, Flyway, golang-migrate, goose, Prisma and sql-migrate work; their parts that undo
@@ -53,6 +53,7 @@ Exit codes: 1 some segments have failed; 2 a script is refused.";
 
 /// Arguments of `tako schema`.
 #[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct SchemaArgs {
     #[command(subcommand)]
     command: SchemaCommand,
@@ -73,8 +74,8 @@ struct ApplyArgs {
     /// Work on all segments whose ids begin with this
     #[arg(long, value_name = "PREFIX", required_unless_present = "segment")]
     prefix: Option<String>,
-    /// Work on this segment, and create it if it is missing
-    #[arg(long, value_name = "ID", conflicts_with = "prefix")]
+    /// Work on this database, and create it if it is missing
+    #[arg(long = "database", alias = "segment", value_name = "ID", conflicts_with = "prefix")]
     segment: Option<String>,
     /// Number of segments to work on at once
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -89,7 +90,7 @@ struct ApplyArgs {
     #[arg(short, long, env = "TAKO_URL", default_value = "localhost:8080")]
     url: String,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
     ask: AskArgs,
@@ -155,7 +156,7 @@ impl Run<'_> {
         if found.is_empty() {
             return Err(Failure::new(
                 ErrorKind::NotFound,
-                "no segment has this prefix; --segment ID creates one",
+                "no segment has this prefix; --database ID creates one",
             ));
         }
         let mut behind = Vec::new();

@@ -19,7 +19,7 @@ use rcgen::{
 use rustls::pki_types::ServerName;
 use tako_types::{ErrorKind, text_of};
 
-use super::output::print;
+use super::output::Output;
 use crate::failure::Failure;
 
 const AUTHORITY: &str = "ca.pem";
@@ -69,6 +69,9 @@ struct CertificateArgs {
     /// Overwrite the existing certificate and key
     #[arg(long)]
     renew: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    format: Output,
 }
 
 /// Accepts only hosts for which clients accept a certificate.
@@ -109,12 +112,15 @@ pub(crate) fn run(args: &TlsCommandArgs) -> Result<ExitCode, Failure> {
     }
     write(&certificate, &signed.pem(), 0o644, true)?;
     write(&key, &pair.serialize_pem(), 0o600, true)?;
-    print(&format!(
+    let text = format!(
         "{} is a certificate for {} until {until}; start the processes with --tls {}",
         certificate.display(),
         args.host.join(", "),
         args.folder.display()
-    ))?;
+    );
+    let [certificate, key] = [certificate, key].map(|path| path.display().to_string());
+    let json = serde_json::json!({ "certificate": certificate, "key": key, "hosts": args.host, "until": until.to_string() });
+    args.format.print(&text, &json)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -17,7 +17,7 @@ use tako_gateway::{Access, digest_of};
 use tako_types::text_of;
 
 use self::signed::SignedArgs;
-use super::output::print;
+use super::output::Output;
 use crate::failure::Failure;
 
 /// Random bytes in a token, as many as in an AES-256 key.
@@ -57,6 +57,9 @@ pub(crate) struct TokenArgs {
     /// File of tokens or of issuers to add the entry to; it is created if it is missing [default: print the entry]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    format: Output,
     #[command(flatten)]
     signed: SignedArgs,
 }
@@ -76,10 +79,12 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
     let token = BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>());
     let entry = entry(args, &token);
     Access::check(&entry).map_err(Failure::invalid)?;
-    match &args.file {
-        Some(path) => add_entry(path, &entry, Access::check).and_then(|()| print(&token))?,
-        None => print(&format!("{token}\n\n{entry}"))?,
-    }
+    let json = serde_json::json!({ "token": token, "entry": entry });
+    let text = match &args.file {
+        Some(path) => add_entry(path, &entry, Access::check).map(|()| token)?,
+        None => format!("{token}\n\n{entry}"),
+    };
+    args.format.print(&text, &json)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -4,7 +4,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::parser::ValueSource;
+use clap::{Subcommand as _, parser::ValueSource};
+use tako_data::DataCommand;
 
 use super::{Given, URL, Variables};
 use crate::{
@@ -31,7 +32,7 @@ fn named(given: &Given, variable: Variables<'_>) -> Option<Named> {
     let (group, name) = (path.next()?, path.next().unwrap_or_default());
     let coordinators = given.values("coordinator");
     match group {
-        "sql" | "schema" | "bench" => {
+        _ if matches!(group, "sql" | "schema" | "bench") || DataCommand::has_subcommand(group) => {
             let id = if group == "bench" { "urls" } else { "url" };
             let listed = variable(COORDINATOR)?;
             let coordinators = listed.split(',').filter_map(|it| host_and_port(it).ok()).collect();

@@ -45,7 +45,7 @@ fn lacks_effect(given: &Given, id: &str, variable: Variables<'_>) -> Option<&'st
         ("proxy", "memcached_plain") => (!has("memcached_port"), "without --memcached-port"),
         ("sql", "schema") => (!has("writable"), "without --writable"),
         ("schema apply", "parallel" | "keep_going") => {
-            (has("segment") || has("dry_run"), "with --segment or --dry-run")
+            (has("segment") || has("dry_run"), "with --database or --dry-run")
         }
         ("ctl scrub", "coordinator") => (has("config"), "with --config"),
         ("bench", "rounds") => (!has("peer"), "without --peer"),
@@ -108,7 +108,7 @@ mod tests {
         for line in [
             "tako ctl status --take-over",
             "tako ctl scrub --config a -c a:1",
-            "tako schema apply m --segment a --parallel 2",
+            "tako schema apply m --database a --parallel 2",
             "tako bench --protocol rpc --url http://a",
             "tako bench --requests 5 --duration 1s",
         ] {

@@ -14,6 +14,7 @@ mod collector;
 mod configuration;
 mod crash;
 mod ctl;
+mod data;
 mod disasters;
 mod files;
 mod history;

@@ -25,6 +25,9 @@ const REMOVAL: Duration = Duration::from_secs(86_400);
 const STEP_TRIES: usize = 3;
 
 pub(super) const ACTIVATE_HELP: &str = "\
+Examples:
+  tako ctl activate
+
 A new cluster has these features from the start. In an upgraded one, this command sets segment_history: 1d,
 changes: 1d and step_interval: 10m. It refuses unless all nodes answer and run this release; upgrade the proxies too.
 The settings stay in force if a later file leaves them out. After deactivate, it also brings the default of history back.
@@ -32,6 +35,9 @@ The settings stay in force if a later file leaves them out. After deactivate, it
 Exit code 4: a node is not ready, or a migration runs.";
 
 pub(super) const DEACTIVATE_HELP: &str = "\
+Examples:
+  tako ctl deactivate
+
 Removes all history and the feed's changes for good, ends the log, and returns once earlier releases can read
 all data. All nodes must answer, or it changes nothing and ends with 4. If the command is interrupted, repeat it.";
 
@@ -39,7 +45,7 @@ all data. All nodes must answer, or it changes nothing and ends with 4. If the c
 #[derive(Debug, Args)]
 pub(super) struct ActivateArgs {
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
     url: AtUrl,

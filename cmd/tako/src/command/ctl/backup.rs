@@ -44,14 +44,19 @@ pub(super) struct BackupCommandArgs {
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
     /// Make a backup of everything written until now
+    #[command(after_help = "Examples:\n  tako ctl backup create before-upgrade")]
     Create(CreateArgs),
     /// List all backups
+    #[command(alias = "ls", after_help = "Examples:\n  tako ctl backup list")]
     List(BackupArgs),
     /// Show a backup, partition by partition
+    #[command(after_help = "Examples:\n  tako ctl backup show before-upgrade")]
     Show(NamedArgs),
     /// Read a whole backup: verify the checksum of every record, and count the records of each partition
+    #[command(after_help = "Examples:\n  tako ctl backup verify before-upgrade")]
     Verify(NamedArgs),
     /// Delete a backup; the files that only it needed are deleted later
+    #[command(alias = "rm", after_help = "Examples:\n  tako ctl backup delete before-upgrade")]
     Delete(NamedArgs),
 }
 
@@ -60,7 +65,7 @@ struct BackupArgs {
     #[command(flatten)]
     source: StoreArgs,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 

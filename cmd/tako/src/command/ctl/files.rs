@@ -48,8 +48,10 @@ pub(super) struct FilesArgs {
 #[derive(Debug, Subcommand)]
 enum FilesCommand {
     /// Scan the folder now, and wait for the result
+    #[command(after_help = "Examples:\n  tako ctl files scan")]
     Scan(At),
     /// Replace a segment by a file, even if it has writes that the file lacks, or was deleted
+    #[command(after_help = "Examples:\n  tako ctl files take 2026/shop.sqlite")]
     Take {
         /// The path of the file below the folder
         path: String,
@@ -61,7 +63,7 @@ enum FilesCommand {
 #[derive(Debug, Args)]
 struct At {
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
     url: AtUrl,

@@ -21,7 +21,7 @@ use crate::{
 const AFTER_HELP: &str = "\
 Examples:
   tako ctl locate users/1                       its hash, partition, buckets and nodes
-  tako ctl locate a b c --output json
+  tako ctl locate a b c --format json
 
 Write a key as it is, without escapes. During a migration, writes also go to the nodes of the other
 deployment; these are shown as `also`.";

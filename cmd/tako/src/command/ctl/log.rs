@@ -41,9 +41,9 @@ Examples:
   tako ctl log                         all events that nodes and coordinators remember, oldest first
   tako ctl log --follow                the same, then new events as they happen; Ctrl-C ends it
   tako ctl log n1 c1 --level warn --since 10m
-  tako ctl log --at localhost:8080     a proxy, because the configuration does not name proxies
+  tako ctl log --address localhost:8080  a proxy, because the configuration does not name proxies
   tako ctl log n3 --set-level info,tako_node_core=debug     until the next change or restart
-  tako ctl log -f --output json | jq 'select(.level == \"error\")'
+  tako ctl log -f --format json | jq 'select(.level == \"error\")'
 
 Each process remembers its last 2,048 events since it started. It writes its whole log to standard
 error.
@@ -54,7 +54,7 @@ pub(super) struct ShowLogArgs {
     #[arg(value_name = "PROCESS")]
     processes: Vec<String>,
     /// Address of another process to ask, such as a proxy; repeat it for several
-    #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
+    #[arg(long = "address", alias = "at", value_name = "HOST:PORT", value_parser = host_and_port)]
     at: Vec<String>,
     /// Change the level of the log that the processes write to standard error, and show no events
     #[arg(long, value_name = "LEVEL", conflicts_with_all = ["follow", "level", "since"])]

@@ -22,7 +22,7 @@ Examples:
   tako ctl ls                                     all keys, in their order
   tako ctl ls users/ --long                       keys with this prefix, with length and times
   tako ctl ls --after users/7 --limit 100
-  tako ctl ls users/ --output json
+  tako ctl ls users/ --format json
 
 Keys that are no valid text are shown with \\xNN escapes, and in JSON as key_base64.")]
 pub(super) struct LsArgs {
@@ -41,7 +41,7 @@ pub(super) struct LsArgs {
     #[command(flatten)]
     at: AtUrl,
     /// Output format
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 

@@ -1,4 +1,4 @@
-//! `tako ctl`: commands for operators. A new one needs a module, a variant and an arm here, and a new
+//! `tako ctl`: commands for operators. A new one needs a module, a variant, a group and an arm here, and a new
 //! docs/reference/commands.md (`command/reference.rs` writes it).
 
 mod activate;
@@ -29,25 +29,26 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::failure::Failure;
+use crate::{
+    failure::Failure,
+    help::{self, Group},
+};
+
+const GROUPS: [Group; 4] = [
+    ("Look at the cluster", &["status", "top", "stat", "log", "ring", "locate", "safe-to-stop"]),
+    ("Change the cluster", &["apply", "attach", "detach", "replace", "activate", "deactivate"]),
+    ("Keep and repair data", &["backup", "restore", "revert", "scrub", "replay", "files"]),
+    ("Reach values through a coordinator", &["get", "put", "delete", "ls", "watch"]),
+];
 
 const AFTER_HELP: &str = "\
 Examples:
-  tako ctl attach 10.0.0.7:5711:4711              add a node, in the bucket with the fewest nodes
-  tako ctl detach n3                              remove a node
-  tako ctl replace n3 10.0.0.9:5711:4711          move a node to another machine
-  tako ctl status                                 show the state of all nodes
-  tako ctl top                                    show their current load
-  tako ctl log --follow                           show the events of all processes
-  tako ctl ls users/                              list the keys with this prefix
-  tako ctl locate users/1                         show the nodes that hold a key
-  tako ctl safe-to-stop n3 && systemctl stop tako
-  tako ctl revert --at -1h --all                  undo the last hour
-  tako ctl backup create before-upgrade";
+  tako ctl status
+  tako ctl status --coordinator c1.internal:4710 --format json";
 
 /// Arguments of `tako ctl`.
 #[derive(Debug, Args)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP, help_template = help::template::<CtlCommand>(&GROUPS))]
 pub(crate) struct CtlArgs {
     #[command(subcommand)]
     command: CtlCommand,
@@ -76,6 +77,7 @@ enum CtlCommand {
     /// Write a value
     Put(value::PutArgs),
     /// Delete a value
+    #[command(alias = "rm")]
     Delete(value::DeleteArgs),
     /// Repeat the failed writes that `--failed-writes` kept
     Replay(replay::ReplayArgs),

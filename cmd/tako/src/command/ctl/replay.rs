@@ -8,11 +8,11 @@ use std::{
 };
 
 use clap::Args;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::servers::{AtUrl, body_of};
 use crate::{
-    command::output::{print, tell},
+    command::output::{Output, tell},
     failure::Failure,
     http::Method,
 };
@@ -40,6 +40,9 @@ pub(super) struct ReplayArgs {
     file: PathBuf,
     #[command(flatten)]
     url: AtUrl,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    format: Output,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +79,10 @@ pub(super) async fn run(args: ReplayArgs) -> Result<ExitCode, Failure> {
         before += count;
     }
     let Tally { made, superseded, failed } = tally;
-    print(&format!("{made} writes made, {superseded} not needed because a newer value exists"))?;
+    args.format.print(
+        &format!("{made} writes made, {superseded} not needed because a newer value exists"),
+        &json!({ "made": made, "superseded": superseded, "failed": failed }),
+    )?;
     if 0 < failed {
         let text =
             format!("{failed} writes were not made; run the command again with the same file");

@@ -45,12 +45,12 @@ use crate::{
 const AFTER_HELP: &str = "\
 Examples:
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/c2
-  tako ctl restore --store s3://bucket/c1 --to s3://elsewhere/c1 --snapshot before-upgrade
+  tako ctl restore --store s3://bucket/c1 --to s3://elsewhere/c1 --backup before-upgrade
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/noon --at 2026-11-21T12:00:00Z
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/trial --new-config trial.yaml
   tako ctl restore --store s3://bucket/c1 --to s3://bucket/c1-128 --partitions 128 --clone
-  tako ctl restore --segment shop --snapshot before-upgrade
-  tako ctl restore --segment shop --at -10m --as shop-before
+  tako ctl restore --database shop --backup before-upgrade
+  tako ctl restore --database shop --at -10m --as shop-before
 
 Restores all that the store has, or a named backup, or with `history` a point in time. The new root must be empty; it becomes
 a cluster with an id of its own. The journals of the old cluster's nodes are not read. Therefore, stop
@@ -62,7 +62,7 @@ must be in one bucket, and the old root must be kept.
 The command counts and compares the records of both roots. Only then can the new root be used. If a
 restore was interrupted, repeat it with the same arguments. Exit codes: tako --help.
 
-With --segment, the cluster keeps running, and only this segment is replaced by the one of the backup or
+With --database, the cluster keeps running, and only this segment is replaced by the one of the backup or
 the time. The segment's history can undo that.
 
 With --at, the command prints the time that it has reached. Exit code 3: the history has no state of that time.";
@@ -77,7 +77,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "URL", required_unless_present = "segment")]
     to: Option<String>,
     /// Restore this backup, instead of the newest steps
-    #[arg(long, value_name = "NAME", value_parser = |text: &str| BackupName::new(text).map_err(|e| e.to_string()))]
+    #[arg(long = "backup", alias = "snapshot", value_name = "NAME", value_parser = |text: &str| BackupName::new(text).map_err(|e| e.to_string()))]
     snapshot: Option<BackupName>,
     /// Restore the state of this time: 2026-11-21T17:00:00Z, microseconds since 1970, or -10m
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "snapshot")]
@@ -102,7 +102,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, conflicts_with = "segment")]
     accept_loss: bool,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
     one: segment::SegmentArgs,

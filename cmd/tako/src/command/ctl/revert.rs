@@ -30,7 +30,7 @@ use crate::{
 Examples:
   tako ctl revert --at -1h --all --dry-run                     show what would change
   tako ctl revert --at -1h --all                               undo the last hour, in values and databases
-  tako ctl revert --at 2026-11-21T17:00:00Z --prefix users/ --segments customer-
+  tako ctl revert --at 2026-11-21T17:00:00Z --prefix users/ --databases customer-
   tako ctl revert --at -10m --key config/main
 
 Values and segments get their content of that time, and those that did not exist then are deleted. Values need the setting
@@ -54,11 +54,17 @@ pub(super) struct RevertArgs {
     #[arg(long, value_name = "KEY", group = "selection", conflicts_with = "prefix")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     key: Option<String>,
-    /// Revert the segments with this prefix; '' means all
-    #[arg(long, value_name = "PREFIX", group = "selection")]
+    /// Revert the databases with this prefix; '' means all
+    #[arg(long = "databases", alias = "segments", value_name = "PREFIX", group = "selection")]
     segments: Option<String>,
-    /// Revert only this segment
-    #[arg(long, value_name = "ID", group = "selection", conflicts_with = "segments")]
+    /// Revert only this database
+    #[arg(
+        long = "database",
+        alias = "segment",
+        value_name = "ID",
+        group = "selection",
+        conflicts_with = "segments"
+    )]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     segment: Option<String>,
     /// Print the changes, and make none
@@ -71,7 +77,7 @@ pub(super) struct RevertArgs {
     #[arg(long)]
     anew: bool,
     /// URL of a node or proxy to ask, instead of any node of the configuration
-    #[arg(long, value_name = "URL")]
+    #[arg(short, long, value_name = "URL")]
     url: Option<String>,
     /// File with the token for nodes and proxies [default: the variable TAKO_TOKEN]
     #[arg(long, value_name = "FILE")]
@@ -79,7 +85,7 @@ pub(super) struct RevertArgs {
     #[command(flatten)]
     source: StoreArgs,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 

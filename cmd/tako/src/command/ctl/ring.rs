@@ -17,7 +17,7 @@ use crate::{
 const AFTER_HELP: &str = "\
 Examples:
   tako ctl ring                                  shares of the active deployment
-  tako ctl ring --output json
+  tako ctl ring --format json
 
 A node holds all partitions of its bucket. `leads` counts the partitions whose first bucket this is.
 `share` is the share of all copies.";

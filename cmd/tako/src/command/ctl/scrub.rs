@@ -68,7 +68,7 @@ pub(crate) struct ScrubArgs {
     #[arg(long, requires = "orphans")]
     delete_orphans: bool,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
     tls: TlsArgs,

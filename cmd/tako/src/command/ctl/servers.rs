@@ -28,7 +28,7 @@ const COPY_DEADLINE: Duration = Duration::from_secs(3_600);
 #[derive(Debug, Args)]
 pub(super) struct AtUrl {
     /// URL of a node or proxy to ask, instead of any node of the configuration
-    #[arg(long, value_name = "URL", env = crate::given::URL)]
+    #[arg(short, long, value_name = "URL", env = crate::given::URL)]
     url: Option<String>,
     #[command(flatten)]
     coordinators: CoordinatorsArgs,

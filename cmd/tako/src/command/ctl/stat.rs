@@ -37,7 +37,7 @@ Examples:
   tako ctl stat n1 n2
   tako ctl stat n1 --all               everything that n1 counts (docs/reference/metrics.md)
   tako ctl stat --waits                find out why requests are slow
-  tako ctl stat --output json
+  tako ctl stat --format json
 
 Each process counts the requests that clients sent to it. Times are in milliseconds; each is the upper
 bound of its histogram bucket. `hits` is the share of a replica's answers that came from memory. `open`
@@ -63,7 +63,7 @@ pub(super) struct StatArgs {
 Examples:
   tako ctl top                         press q or Ctrl-C to end it
   tako ctl top n1 --interval 5s
-  tako ctl top --count 10 --output json | jq -c '.nodes[]'
+  tako ctl top --count 10 --format json | jq -c '.nodes[]'
 
 Rates are per second, averaged over the interval. For the columns see tako ctl stat.")]
 pub(super) struct TopArgs {

@@ -37,7 +37,7 @@ const NOT_WELL: u8 = 1;
 Examples:
   tako ctl status
   watch -n 1 tako ctl status
-  tako ctl status --output json | jq '.nodes[] | select(.state != \"serving\")'
+  tako ctl status --format json | jq '.nodes[] | select(.state != \"serving\")'
 
 Every node with an HTTP port is asked. `open` counts the partitions with writes that wait for a flush or a
 step into the object store. `journal` is the size of the journal on the node's own disk. The store bill prices the

@@ -28,7 +28,7 @@ Examples:
   tako ctl get users/1                            print the value unchanged to standard output
   tako ctl get users/1 > file
   tako ctl get users/1 --url http://proxy:8080    ask this proxy, and no coordinator
-  tako ctl get users/1 --output json              with its version
+  tako ctl get users/1 --format json              with its version
 
 Exit code 3: the value does not exist.")]
 pub(super) struct GetArgs {
@@ -74,7 +74,7 @@ struct AtArgs {
     #[arg(value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     key: String,
     /// Output format; JSON includes the version and the time of the write
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
     url: AtUrl,

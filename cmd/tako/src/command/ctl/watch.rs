@@ -21,17 +21,17 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Examples:
   tako ctl watch users/                           a line for each change: put or delete, version, key
-  tako ctl watch --segments shop-                 the commits of these segments
+  tako ctl watch --databases shop-                the commits of these segments
   tako ctl watch config/ --once && reload         wait for the next change
-  tako ctl watch --output json                    a line for each answer, with its cursor
+  tako ctl watch --format json                    a line for each answer, with its cursor
 
 It goes on while nodes are away. A key may be shown more than once.")]
 pub(super) struct WatchArgs {
     /// Watch only keys with this prefix
     #[arg(value_name = "PREFIX", default_value = "")]
     prefix: String,
-    /// Watch segments instead of values
-    #[arg(long)]
+    /// Watch databases instead of values
+    #[arg(long = "databases", alias = "segments")]
     segments: bool,
     /// Begin after this cursor, instead of now
     #[arg(long, value_name = "CURSOR")]
@@ -42,7 +42,7 @@ pub(super) struct WatchArgs {
     #[command(flatten)]
     at: AtUrl,
     /// Output format
-    #[arg(long, value_name = "FORM", value_enum, default_value_t = Output::Text)]
+    #[arg(long = "format", alias = "output", value_name = "FORMAT", value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 

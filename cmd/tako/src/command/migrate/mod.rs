@@ -71,16 +71,22 @@ pub(crate) struct MigrateArgs {
 #[derive(Debug, Subcommand)]
 enum MigrateCommand {
     /// Show what a migration would do; change nothing
+    #[command(after_help = "Examples:\n  tako migrate plan --to bigger.yaml")]
     Plan(PlanArgs),
     /// Start a migration
+    #[command(after_help = "Examples:\n  tako migrate start --to bigger.yaml --wait")]
     Start(StartArgs),
     /// Show the state of the migration
+    #[command(after_help = "Examples:\n  tako migrate status --wait")]
     Status(MigrationStatusArgs),
     /// Move reads to the new deployment; writes still go to both
+    #[command(after_help = "Examples:\n  tako migrate promote --wait")]
     Promote(SteerArgs),
     /// Complete the migration
+    #[command(after_help = "Examples:\n  tako migrate finish --wait")]
     Finish(SteerArgs),
     /// Abort the migration, and return to the old deployment
+    #[command(after_help = "Examples:\n  tako migrate abort --wait")]
     Abort(SteerArgs),
 }
 

@@ -33,7 +33,7 @@ pub(super) fn text(plan: &MigrationPlan) -> String {
     }
     if WAYS_SHOWN < ways.len() {
         let more: usize = ways[WAYS_SHOWN..].iter().map(|(count, _)| count).sum();
-        let _ = writeln!(out, "  {more:>5}  other changes (--output json shows all)");
+        let _ = writeln!(out, "  {more:>5}  other changes (--format json shows all)");
     }
     let _ = writeln!(
         out,

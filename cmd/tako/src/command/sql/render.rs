@@ -25,7 +25,7 @@ pub(super) enum Style {
     Table,
     /// An indented JSON array of objects
     Pretty,
-    /// A JSON array, with one object on each line
+    /// A JSON array, with one object on each line; also named json
     #[value(alias = "json")]
     Raw,
     /// Comma-separated values, after a line of names

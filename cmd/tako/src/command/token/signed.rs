@@ -21,7 +21,7 @@ use tako_types::{
 };
 
 use super::{ScopeArg, TokenArgs, add_entry};
-use crate::{command::output::print, failure::Failure};
+use crate::{command::output::Output, failure::Failure};
 
 /// The start of a key of Ed25519 in PKCS #8, version 1 (RFC 8410). ring writes version 2, which OpenSSL does not read.
 const KEY_START: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -39,7 +39,7 @@ pub(super) struct SignedArgs {
     #[arg(long, value_name = "ID", requires = "key")]
     database: Option<String>,
     /// Time until it expires
-    #[arg(long, value_name = "TIME", requires = "key", value_parser = parse_duration, default_value = "1h")]
+    #[arg(long = "ttl", alias = "expires", value_name = "TIME", requires = "key", value_parser = parse_duration, default_value = "1h")]
     expires: Duration,
     /// Refuse writes that make the database larger than this, such as 100MiB
     #[arg(long, value_name = "SIZE", requires = "key", value_parser = parse_size)]
@@ -75,13 +75,14 @@ fn make_key(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
     file.and_then(|mut file| file.write_all(key.as_bytes())).map_err(|error| {
         Failure::invalid(format!("cannot write the key to {}: {error}", path.display()))
     })?;
-    match &args.file {
-        Some(issuers) => {
-            add_key(issuers, (&args.name, &entry), &|indent| item_of(&pair, path, indent))
-                .inspect_err(|_| drop(fs::remove_file(path)))
+    if let Some(issuers) = &args.file {
+        add_key(issuers, (&args.name, &entry), &|indent| item_of(&pair, path, indent))
+            .inspect_err(|_| drop(fs::remove_file(path)))?;
+        if args.format == Output::Text {
+            return Ok(());
         }
-        None => print(&entry),
     }
+    args.format.print(&entry, &serde_json::json!({ "key": path.to_string_lossy(), "entry": entry }))
 }
 
 /// A public key as an item of the list `keys`, with a comment that tells it from others.
@@ -169,5 +170,6 @@ fn sign(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
     };
     let wrong = |why: String| Failure::invalid(format!("{}: {why}", path.display()));
     let key = fs::read(path).and_then(text_of).map_err(|error| wrong(error.to_string()))?;
-    print(&claims.sign(&key).map_err(wrong)?)
+    let token = claims.sign(&key).map_err(wrong)?;
+    args.format.print(&token, &serde_json::json!({ "token": token }))
 }

@@ -1,4 +1,4 @@
-//! `tako ctl restore --segment`: gives one segment of the running cluster its content of a backup or a time.
+//! `tako ctl restore --database`: gives one segment of the running cluster its content of a backup or a time.
 //!
 //! The cluster does that itself if the segment's own history has the time. Otherwise the segment is read from the store, and
 //! uploaded.
@@ -34,14 +34,14 @@ const UPLOAD: Duration = Duration::from_secs(3_600);
 #[derive(Debug, Args)]
 #[command(next_help_heading = "One segment")]
 pub(super) struct SegmentArgs {
-    /// Restore only this segment, into the running cluster; with --snapshot or --at
-    #[arg(long, value_name = "ID", conflicts_with_all = ["to", "partitions", "new_config", "clone"])]
+    /// Restore only this database, into the running cluster; with --backup or --at
+    #[arg(long = "database", alias = "segment", value_name = "ID", conflicts_with_all = ["to", "partitions", "new_config", "clone"])]
     segment: Option<String>,
     /// Give it this id, which must be new, and leave the present segment as it is
     #[arg(long = "as", value_name = "ID", requires = "segment")]
     new_id: Option<String>,
     /// URL of a node or proxy to ask, instead of any node of the configuration
-    #[arg(long, value_name = "URL", requires = "segment")]
+    #[arg(short, long, value_name = "URL", requires = "segment")]
     url: Option<String>,
     /// File with the token for nodes and proxies [default: the variable TAKO_TOKEN]
     #[arg(long, value_name = "FILE", requires = "segment")]
@@ -74,7 +74,7 @@ struct Work<'a> {
 
 pub(super) async fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     let SegmentArgs { segment, new_id, url, token_file } = &args.one;
-    let incomplete = || Failure::invalid("give --to, or --segment with --snapshot or --at");
+    let incomplete = || Failure::invalid("give --to, or --database with --backup or --at");
     let segment = segment.as_ref().ok_or_else(incomplete)?;
     let ask = AskArgs { tls: args.source.tls.clone(), token_file: token_file.clone() };
     let server = AtUrl::new(url.clone(), CoordinatorsArgs::new(args.source.named.clone(), ask));
@@ -101,7 +101,7 @@ pub(super) async fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     let undo = work.undo_time().await;
     if let Some(undo) = &undo {
         text +=
-            &format!("\nto undo this: tako ctl revert --at {undo} --segment {}", quoted(target));
+            &format!("\nto undo this: tako ctl revert --at {undo} --database {}", quoted(target));
     }
     (told["segment"], told["undo"]) = (target.into(), undo.into());
     match args.output {

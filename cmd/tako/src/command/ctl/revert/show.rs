@@ -131,7 +131,7 @@ impl<'a> Shown<'a> {
                 &self.order.segments,
                 report.segments,
                 "segment",
-                ". A purged one needs tako ctl restore --segment",
+                ". A purged one needs tako ctl restore --database",
             ),
         ] {
             let named = selection.as_ref().map(|it| &it.text).filter(|text| !text.is_empty());

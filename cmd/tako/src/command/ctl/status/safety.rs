@@ -45,7 +45,7 @@ pub(super) fn lines(safety: &Value, told: &[String]) -> Vec<String> {
         format!("loss at {time}: {}", loss["text"].as_str().unwrap_or("?"))
     }));
     if LOSSES_SHOWN < losses.len() {
-        lines.push(format!("{} more losses: see --output json", losses.len() - LOSSES_SHOWN));
+        lines.push(format!("{} more losses: see --format json", losses.len() - LOSSES_SHOWN));
     }
     lines.push(if age > 0.0 {
         format!("object store: lacks the writes of the last {} s", age.ceil())

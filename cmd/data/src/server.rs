@@ -1,0 +1,107 @@
+//! The node or proxy that a command asks. Requests block, and several threads may send them.
+//!
+//! Paths are sent as they are. A client that follows the rules of browsers could not name the keys `.` and `..`.
+
+mod address;
+mod request;
+mod retry;
+
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+pub(crate) use hyper::Method;
+use hyper::header::HeaderValue;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::TokioExecutor,
+};
+use serde::de::DeserializeOwned;
+use tokio::runtime::{Builder, Runtime};
+
+pub(crate) use self::{
+    address::CommonArgs,
+    request::{Answer, Request},
+    retry::Retries,
+};
+use crate::{
+    error::{DataError, Result},
+    text::escaped,
+};
+
+const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Server {
+    /// The scheme and the address, without a final slash.
+    pub(crate) url: String,
+    client: Client<HttpsConnector<HttpConnector>, request::Body>,
+    runtime: Runtime,
+    authorization: Option<HeaderValue>,
+    retry_for: Duration,
+    /// Until the first answer, a failure more likely means a wrong address than an outage.
+    has_answered: AtomicBool,
+    tells_attributes: OnceLock<bool>,
+}
+
+impl Server {
+    pub(crate) fn new(args: &CommonArgs) -> Result<Self> {
+        let url = args.base_url()?;
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_LIMIT));
+        let tls = HttpsConnectorBuilder::new().with_tls_config(args.trust(&url)?);
+        let connector = tls.https_or_http().enable_http1().wrap_connector(tcp);
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let no_threads = |error| DataError::unavailable(format!("cannot start threads: {error}"));
+        Ok(Self {
+            url,
+            client: Client::builder(TokioExecutor::new()).build(connector),
+            runtime: runtime.map_err(no_threads)?,
+            authorization: args.authorization()?,
+            retry_for: args.retry_for,
+            has_answered: AtomicBool::new(false),
+            tells_attributes: OnceLock::new(),
+        })
+    }
+
+    pub(crate) fn request(&self, method: Method, path: &str) -> Request<'_> {
+        Request::new(self, method, path)
+    }
+
+    /// Reads a JSON document, with retries.
+    pub(crate) fn document<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.retrying(|| self.request(Method::GET, path).send()?.json())
+    }
+
+    /// Repeats work that may safely happen twice, while it fails for a reason that can pass.
+    pub(crate) fn retrying<T>(&self, work: impl FnMut() -> Result<T>) -> Result<T> {
+        self.retries().run(work)
+    }
+
+    pub(crate) fn retries(&self) -> Retries<'_> {
+        Retries::new(self, self.retry_for)
+    }
+
+    /// True if reads tell the flags and the expiry of values that have them. The releases that do not also refuse
+    /// a listing with `delimiter`. The token must be able to read `prefix`.
+    pub(crate) fn tells_attributes(&self, prefix: &[u8]) -> Result<bool> {
+        if let Some(known) = self.tells_attributes.get() {
+            return Ok(*known);
+        }
+        let path = format!("/values/?delimiter=/&limit=1&prefix={}", escaped(prefix));
+        match self.document::<serde_json::Value>(&path) {
+            Err(error) if error.status != Some(400) => Err(error),
+            answer => Ok(*self.tells_attributes.get_or_init(|| answer.is_ok())),
+        }
+    }
+
+    fn has_answered(&self) -> bool {
+        self.has_answered.load(Relaxed)
+    }
+}
