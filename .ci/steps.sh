@@ -157,7 +157,7 @@ step_processes() {
         --include-ignored --skip upgrade::rolling:: "${left_out[@]}"
 }
 
-step always page 'the status page in a browser'
+step always page 'the console in a browser'
 step_page() { TAKO=$PWD/target/debug/tako TAKO_REQUIRE_BROWSER=1 tests/page/run; }
 
 step always packages 'licences, units, the release files and the Python package'

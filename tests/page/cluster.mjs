@@ -1,16 +1,17 @@
-// Starts a cluster under load: four nodes in three buckets, a coordinator and a proxy. Each is a
+// Starts a cluster: four nodes in three groups, one node or none, with a coordinator and a proxy. Each is a
 // process of its own, on free ports. This module owns these processes: `stop` ends them, and so
 // does the end of the test process.
 
-import { spawn } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 
 const TAKO = process.env.TAKO;
 const PATIENCE = 90_000;
-export const NODES = ['n1', 'n2', 'n3', 'n4'];
+const NODES = ['n1', 'n2', 'n3', 'n4'];
 export const PARTITIONS = 32;
 
 /** Returns free ports. All are opened before the first is closed, so no port is returned twice. */
@@ -44,38 +45,43 @@ export async function eventually(what, holds, patience = PATIENCE) {
 export class Cluster {
   #children = new Set();
 
-  static async start() {
+  tokens = {};
+
+  /** `tokens` has the arguments of `tako token` by name, and `settings` further lines of the configuration. */
+  static async start({ nodes = 4, tokens = null, settings = '' } = {}) {
     const cluster = new Cluster();
     cluster.folder = mkdtempSync(join(tmpdir(), 'tako-page-'));
     const ports = await freePorts(2 + 2 * NODES.length);
     const [coordinator, proxy] = ports;
     cluster.coordinator = `localhost:${coordinator}`;
-    cluster.http = Object.fromEntries(
-      NODES.map((id, n) => [id, `http://127.0.0.1:${ports[2 + 2 * n]}`]),
-    );
+    cluster.http = Object.fromEntries(NODES.map((id, n) => [id, `http://127.0.0.1:${ports[2 + 2 * n]}`]));
     cluster.http.p1 = `http://127.0.0.1:${proxy}`;
     const at = (n) => `n${n}: [127.0.0.1, ${ports[2 * n]}, ${ports[1 + 2 * n]}]`;
     const write = (name, deployment, buckets) =>
       writeFileSync(
         join(cluster.folder, name),
         `\
-partitions: ${PARTITIONS}
+partitions: ${nodes === 4 ? PARTITIONS : 4}
 active_deployment: ${deployment}
 deployments:
   ${deployment}:
-    hash: {buckets_per_key: 2}
+    hash: {buckets_per_key: ${nodes === 4 ? 2 : 1}}
     buckets: ${buckets}
 coordinators:
   c1: [localhost, ${coordinator}]
 snapshot: {interval: 3s}
+${settings}
 `,
       );
-    write(
-      'cluster.yaml',
-      'local',
-      `{east: {${at(1)}, ${at(2)}}, north: {${at(3)}}, west: {${at(4)}}}`,
-    );
+    const groups = {
+      0: 'join',
+      1: `{east: {${at(1)}}}`,
+      4: `{east: {${at(1)}, ${at(2)}}, north: {${at(3)}}, west: {${at(4)}}}`,
+    };
+    write('cluster.yaml', 'local', groups[nodes]);
     write('next.yaml', 'next', `{east: {${at(1)}, ${at(3)}}, south: {${at(2)}}, west: {${at(4)}}}`);
+    for (const [name, args] of Object.entries(tokens ?? {}))
+      cluster.tokens[name] = await cluster.run(`tako token ${args}`);
     cluster.#spawn('cluster', [
       'cluster',
       join(cluster.folder, 'cluster.yaml'),
@@ -83,6 +89,9 @@ snapshot: {interval: 3s}
       join(cluster.folder, 'var'),
       '--proxy',
       String(proxy),
+      ...(tokens
+        ? ['--tokens', join(cluster.folder, 'tokens.yaml'), '--issuers', join(cluster.folder, 'issuers.yaml')]
+        : []),
     ]);
     process.on('exit', () => cluster.#children.forEach((child) => child.kill('SIGTERM')));
     await eventually('the proxy is ready', () => cluster.isReady('p1'));
@@ -113,22 +122,20 @@ snapshot: {interval: 3s}
     return answer?.ok ?? false;
   }
 
-  /** Puts light load on a node and the proxy until `stop`. Returns after the first reads. */
+  /** Puts light load on n1 until `stop`. Returns after the first reads. */
   async load() {
     this.bench = this.#spawn('bench', [
       'bench',
       '--url',
       this.http.n1,
-      '--url',
-      this.http.p1,
       '--mode',
       'open',
       '--rate',
-      '120/s',
+      '40/s',
       '--connections',
       '8',
       '--keys',
-      '400',
+      '100',
       '--read-share',
       '0.7',
       '--duration',
@@ -145,19 +152,24 @@ snapshot: {interval: 3s}
     });
   }
 
-  /** Runs `tako migrate` and waits for its end. The target `next` uses the same nodes. */
-  async migrate(command, ...args) {
-    const to = command === 'start' ? ['--to', 'next.yaml'] : [];
-    const child = this.#spawn('migrate', [
-      'migrate',
-      command,
-      ...to,
-      ...args,
-      '--coordinator',
-      this.coordinator,
-    ]);
-    await child.ended;
-    if (child.how !== 0) throw new Error(`tako migrate ${command}: ${child.said}`);
+  /** Runs a command of `tako` as an operator would type it, and returns its output. */
+  async run(command) {
+    const options = { cwd: this.folder, env: { ...process.env, TAKO_COORDINATOR: this.coordinator } };
+    return (await promisify(execFile)('bash', ['-c', command.replace(/^tako/, '"$TAKO"')], options)).stdout.trim();
+  }
+
+  /** Sends a request to the proxy, which must succeed. */
+  async send(method, path, body) {
+    const headers = this.tokens.root ? { authorization: `Bearer ${this.tokens.root}` } : {};
+    const answer = await fetch(this.http.p1 + path, { method, headers, body });
+    if (!answer.ok) throw new Error(`${path}: ${await answer.text()}`);
+    return answer;
+  }
+
+  /** Writes a temporary file, and returns its path. */
+  file(name, content) {
+    writeFileSync(join(this.folder, name), content);
+    return join(this.folder, name);
   }
 
   /** Kills a node at once with SIGKILL, so it cannot shut down in order. */

@@ -1,15 +1,11 @@
-// Tests the rates and quantiles that the page computes from `/metrics`. They need no browser.
+// Tests the rates and quantiles that the console computes from `/metrics` and `/traffic`. They need no browser.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { test } from 'node:test';
 
-const file = join(process.env.TAKO_SOURCE, 'cmd/gateway/src/http/page/metrics.js');
-const source = encodeURIComponent(readFileSync(file, 'utf8'));
-const { isRestart, parse, point, quantile, sample } = await import(
-  `data:text/javascript,${source}`
-);
+// `run` copies the console's files beside the tests.
+import { isRestart, parse, point, quantile, sample } from './page/nodes/metrics.js';
+import { clusterPoint } from './page/overview/traffic.js';
 
 /** An answer of `/metrics`. `fast` reads took up to 1 ms, `slow` up to 10 ms, `beyond` longer. */
 const text = ({ uptime = 1, fast = 0, slow = 0, beyond = 0, failed = 0, votes = '' }) => `\
@@ -82,4 +78,24 @@ test('a later life of the process is known by its name or its uptime', () => {
   assert.equal(isRestart(of(9, 'a'), of(2, 'a')), true);
   assert.equal(isRestart(of(2, 'a'), of(9, 'a')), false);
   assert.equal(isRestart(of(2, 'a'), of(9, 'b')), true);
+});
+
+test("the cluster's figures leave out processes that are new, missing or restarted", () => {
+  const none = { counts: [0, 0, 0], failed: 0 };
+  const one = (id, uptime, ...counts) => ({
+    id,
+    uptime_seconds: uptime,
+    requests: { read: { counts, failed: 0 }, write: none, change: none, sql: none },
+  });
+  const answer = (...processes) => ({ bounds_micros: [1000, 2000], processes });
+  const before = answer(one('a', 1, 10, 0, 0), one('b', 5, 0, 0, 0), one('c', 9, 1, 0, 0), one('d', 1, 0, 0, 0));
+  const after = answer(
+    one('a', 3, 108, 0, 0),
+    one('b', 7, 0, 2, 0),
+    one('c', 1, 50, 0, 0),
+    { id: 'd', error: 'away' },
+    one('e', 9, 999, 0, 0),
+  );
+  const { rates, p99 } = clusterPoint(before, after);
+  assert.deepEqual([rates.read, p99.read, p99.write], [50, 0.0015, null]);
 });

@@ -95,8 +95,8 @@ async fn a_browser_runs_no_script_of_a_stored_value() {
             assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
         }
     }
-    let status_page = place.get("/").await;
-    let policy = status_page.header("content-security-policy").expect("a policy");
+    let console = place.get("/").await;
+    let policy = console.header("content-security-policy").expect("a policy");
     assert!(policy.contains("script-src 'self'") && !policy.contains("sandbox"), "{policy}");
 }
 

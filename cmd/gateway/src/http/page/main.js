@@ -15,10 +15,10 @@ import { nodesView } from './nodes/view.js';
 import { verdict } from './overview/health.js';
 import { overviewView } from './overview/view.js';
 import { signIn } from './sign-in.js';
-import { byId, el, setText } from './ui/dom.js';
+import { byId, setText } from './ui/dom.js';
 import { clock } from './ui/format.js';
 import { icon } from './ui/icons.js';
-import { empty, heading, notice } from './ui/widgets.js';
+import { empty, heading, notice, stack } from './ui/widgets.js';
 import { valuesView } from './values/list.js';
 import { valueView } from './values/value.js';
 
@@ -57,7 +57,7 @@ function home() {
 }
 
 function contentOf(view, options) {
-  const refusal = (title, cause, cure) => el('div', {}, heading(title), empty('alert', cause, cure));
+  const refusal = (title, cause, cure) => stack(heading(title), empty('alert', cause, cure));
   if (!view) return refusal('Not found', 'The console has no such view', 'Choose one in the navigation.');
   if (may(view.scope)) return view.show(options, leaving.signal);
   return refusal(

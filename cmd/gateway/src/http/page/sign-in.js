@@ -34,7 +34,7 @@ async function enter(token) {
 
 function signOut() {
   storage()?.removeItem(KEPT);
-  location.reload();
+  location.replace('/');
 }
 
 /** Never resolves, because the page begins anew. */

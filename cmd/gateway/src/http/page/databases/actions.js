@@ -23,7 +23,11 @@ async function newestPoints(id) {
 }
 
 /** A time or mark of the address, for people. @param {string} at */
-export const timeName = (at) => (/^\d{4}-/.test(at) ? moment(at) : at);
+export function timeName(at) {
+  if (/^[a-z]/i.test(at)) return `the mark “${at}”`;
+  if (at.startsWith('-')) return `${at.slice(1)} ago`;
+  return moment(/^\d+$/.test(at) ? Number(at) / 1000 : at);
+}
 
 /** @param {string} prefix */
 export async function createDatabase(prefix) {
@@ -59,7 +63,7 @@ export async function removeDatabase(id) {
   };
   const act = async () => {
     await request(pathOf('segments', id), { method: 'DELETE' });
-    toast(`Deleted ${shown(id)}.`, hasHistory ? { undo } : {});
+    toast(`Deleted “${shown(id)}”.`, hasHistory ? { undo } : {});
   };
   const advice = undoing(
     'press Undo in the message that follows. Until its history expires, you can also restore it under Databases, Deleted.',
@@ -73,7 +77,7 @@ export async function restore({ id, at }) {
   const isDeleted = (await newestPoints(id))?.[0]?.cause === 'delete';
   const act = async () => {
     const done = await post(id, { restore: true, at });
-    toast(`Restored ${shown(id)} to ${timeName(at)}.`, {
+    toast(`Restored “${shown(id)}” to ${timeName(at)}.`, {
       undo: () => (isDeleted ? removeDatabase(id) : restore({ id, at: done.undo })),
     });
   };
@@ -129,7 +133,7 @@ export async function mark(id) {
 export async function permitScript(id, sql) {
   const ask = (advice) =>
     dialog({
-      title: `Change ${shown(id)}?`,
+      title: `Change “${shown(id)}”?`,
       body: [code(...colouredSql(sql)), advice],
       verb: 'Run and commit',
       destroys: true,

@@ -12,7 +12,7 @@ import { pathOf } from './sql.js';
 const PAGE_POINTS = 50;
 const CAUSES = {
   commit: 'Written',
-  upload: 'Uploaded',
+  upload: 'Created or uploaded',
   restore: 'Restored',
   branch: 'Branched from another database',
   file: 'Read from a file',

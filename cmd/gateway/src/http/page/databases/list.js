@@ -67,6 +67,7 @@ function listing(prefix, deleted, leaving) {
     path: '/segments/',
     options: () => ({ prefix, deleted, search: here().options.find || true }),
     entriesOf: (page) => page.segments,
+    likely: (signal) => beginningWith(prefix, deleted, signal),
     draw: (entries) => (entries.length ? draw(entries, deleted) : none(deleted)),
   });
   const search = (text) => {
@@ -74,12 +75,16 @@ function listing(prefix, deleted, leaving) {
     list.reload();
   };
   return stack(
-    bar(
-      searchBox('Search by any part of the id…', here().options.find, search, leaving),
-      button('Refresh', list.reload),
-    ),
+    bar(searchBox('Search ids…', here().options.find, search, leaving), button('Refresh', list.reload)),
     list.element,
   );
+}
+
+/** The ids that begin with the searched text. Unlike those that contain it, they are found at once. */
+async function beginningWith(prefix, deleted, signal) {
+  const { find = '' } = here().options;
+  const options = { prefix: find.startsWith(prefix) ? find : prefix + find, deleted, search: true, limit: 20 };
+  return (await json(`/segments/${query(options)}`, { signal })).segments;
 }
 
 function none(deleted) {

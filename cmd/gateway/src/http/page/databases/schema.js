@@ -32,12 +32,16 @@ export function withTables(target, leaving, draw) {
   return region(leaving, async (signal) => {
     const tables = await records(target, TABLES, { signal }).catch(nullIf(404));
     if (!tables) {
-      return empty(
-        'databases',
-        `There ${target.at ? 'was' : 'is'} no such database`,
-        'If it was deleted, its ',
-        toTab('history', 'history'),
-        ' may bring it back.',
+      return el(
+        'div',
+        { class: 'missing' },
+        empty(
+          'databases',
+          `There ${target.at ? 'was' : 'is'} no such database`,
+          'If it was deleted, its ',
+          toTab('history', 'history'),
+          ' may bring it back.',
+        ),
       );
     }
     if (!tables.length) return empty('table', 'No tables yet', 'Create one in the ', toTab('sql', 'SQL editor'), '.');

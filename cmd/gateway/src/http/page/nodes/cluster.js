@@ -26,7 +26,7 @@ export function showCluster(cluster) {
   const serving = [...looks.values()].filter((it) => it.serves).length;
   const replaced = cluster.replaced?.length ? `; replaced: ${cluster.replaced.join(', ')}` : '';
   const count = `${serving} of ${cluster.nodes.length} serving${replaced}`;
-  setText(byId('nodes-count'), cluster.asleep ? 'asleep until a node joins' : count);
+  setText(byId('nodes-count'), count);
   showNodes(cluster, looks);
   showBuckets(cluster);
   showMove(cluster, looks);
@@ -160,7 +160,7 @@ function showRing() {
   const other = 0 < choice.selectedIndex;
   const { buckets, ring: rows } = other ? move : cluster;
   const layout = { buckets, ring: rows, consistency: cluster.consistency };
-  setText(byId('ring-count'), `${rows.length} equal parts of the hash space`);
+  setText(byId('ring-count'), 'of the hash space');
   ring.update(`${cluster.sha256} ${other}`, layout, looks, held);
 }
 

@@ -4,23 +4,27 @@ import { json, request } from '../core/api.js';
 import { monitor, poll, whenPolled } from '../core/monitor.js';
 import { byId, facts, setText } from '../ui/dom.js';
 import { seconds } from '../ui/format.js';
-import { heading } from '../ui/widgets.js';
+import { empty, heading, stack } from '../ui/widgets.js';
 import { showCluster } from './cluster.js';
 import { newEvents, showEvents } from './events.js';
 import { showProcess, take, uptime } from './process.js';
+
+const asleep = empty('nodes', 'No nodes', 'The cluster sleeps until one joins.');
+asleep.hidden = true;
 
 /** @param {unknown} _ @param {AbortSignal} leaving */
 export function nodesView(_, leaving) {
   leaving.addEventListener('abort', () => (byId('nodes-view').hidden = true));
   whenPolled(show, leaving);
   poll(askProcess, (error) => setText(byId('here-count'), error.message), leaving);
-  return heading('Nodes');
+  return stack(heading('Nodes'), asleep);
 }
 
 function show() {
   const { cluster } = monitor;
   if (!cluster) return;
   byId('nodes-view').hidden = false;
+  [asleep.hidden, byId('cluster').hidden] = [!cluster.asleep, cluster.asleep];
   showCluster(cluster);
   const role = cluster.nodes.some((node) => node.id === cluster.process) ? 'node' : 'proxy';
   facts(byId('facts'), [

@@ -21,7 +21,7 @@ export function verdict(cluster) {
   if (state === 'whole') {
     const cure = spare
       ? `It keeps serving if ${plural(spare, 'node fails', 'nodes fail')}.`
-      : 'But it has no spare copy of some data: if a node fails, requests may be refused.';
+      : 'It has no node to spare: if one fails, some requests may be refused.';
     return { level: 'good', word: 'Healthy', sentence: 'The cluster is healthy.', cure };
   }
   const [cause, cure] = trouble(cluster);

@@ -117,12 +117,12 @@ function figures({ safety, nodes, asleep }) {
     [
       'Snapshots',
       ...(stored.length === nodes.length
-        ? [bytes(sum(stored)), 'in the object store, without the last minutes']
+        ? [bytes(sum(stored)), 'in the object store']
         : [DASH, 'not all nodes report it']),
     ],
     ['Unstored writes', ...(safety ? unstored : unknown)],
     ['History of values', ...reach(safety?.values_since, 'history')],
     ['History of databases', ...reach(safety?.databases_since, 'segment_history')],
-    ['Store bill', ...(cents.length ? bill : [DASH, 'known once a node has run for two minutes'])],
+    ['Store bill', ...(cents.length ? bill : [DASH, 'known after two minutes of running'])],
   ];
 }

@@ -137,6 +137,8 @@ export class Chart {
       );
     }
     for (const { name, of } of this.series) {
+      // A red line along the axis would look like trouble.
+      if (name === 'failed' && points.every((point) => point.gap || !of(point))) continue;
       drawn.push(svg('path', { class: `line ${name}`, d: line(points, of, x, y) }));
       const value = cursor && !cursor.gap ? of(cursor) : null;
       if (value !== null && value !== undefined) {

@@ -40,7 +40,10 @@ export function preview(bytes, type = '') {
   };
   const choices = forms.map(([name], at) => button(name, () => choose(at)));
   choose(0);
-  return stack(el('div', { class: 'choices', role: 'group', 'aria-label': 'Show as' }, ...choices), place);
+  return stack(
+    1 < forms.length && el('div', { class: 'choices', role: 'group', 'aria-label': 'Show as' }, ...choices),
+    place,
+  );
 }
 
 const cut = (length, max, unit) =>

@@ -49,8 +49,9 @@ function swap(element, content) {
  * @param {() => import('../core/address.js').Options} listing.options
  * @param {(page: any) => any[]} listing.entriesOf
  * @param {(entries: any[]) => Node} listing.draw
+ * @param {(signal: AbortSignal) => Promise<any[]>} [listing.likely] Entries to show while a long search has none.
  */
-export function paged(leaving, { path, options, entriesOf, draw }) {
+export function paged(leaving, { path, options, entriesOf, draw, likely }) {
   /** For the cursor of a page, that of the page before. */
   const earlier = new Map();
   const turn = (cursor) => async () => {
@@ -62,14 +63,15 @@ export function paged(leaving, { path, options, entriesOf, draw }) {
   const made = region(leaving, async (signal, show) => {
     const [first, entries, asked] = [here().options.cursor, [], options()];
     const isAgain = drawn === location.hash;
-    let cursor = first;
+    let [cursor, guesses] = [first, null];
     for (;;) {
       const page = await json(path + query({ ...asked, cursor, limit: PAGE_ENTRIES - entries.length }), { signal });
       entries.push(...entriesOf(page));
       cursor = page.cursor;
       if (!cursor || PAGE_ENTRIES <= entries.length) break;
-      if (!isAgain)
-        show(stack(0 < entries.length && draw(entries), el('p', { class: 'loading' }, 'Looking for more…')));
+      if (isAgain) continue;
+      const early = entries.length || first || !likely ? entries : (guesses ??= await likely(signal));
+      show(stack(0 < early.length && draw(early), el('p', { class: 'loading' }, 'Looking for more…')));
     }
     earlier.set(cursor, first);
     drawn = location.hash;

@@ -72,7 +72,7 @@ export async function editValue(value) {
     kept.ttl = expiresIn() ?? kept.ttl;
     const edited = area.value === untouched ? value.content : area.value.replaceAll('\n', ends[0] ?? '\n');
     const version = await write(value.key, new Blob([edited]), kept, seen?.version ?? null).catch(nullIf(412));
-    if (version) return toast(`Saved ${shown(value.key)}.`, { undo: seen ? putBack(seen, version) : undefined });
+    if (version) return toast(`Saved “${shown(value.key)}”.`, { undo: seen ? putBack(seen, version) : undefined });
     seen = await read(value.key);
     theirs.replaceChildren(
       seen?.content ? stack(el('h3', {}, 'The value is now'), preview(seen.content, seen.content_type)) : '',

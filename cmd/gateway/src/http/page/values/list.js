@@ -44,7 +44,7 @@ export function valuesView({ prefix = '', find = '' }, leaving) {
   ];
   return stack(
     heading(folderTrail(prefix), ...(actions ?? [])),
-    bar(searchBox('Names that begin with…', find, search, leaving), feed.toggle, button('Refresh', list.reload)),
+    bar(searchBox('Begins with…', find, search, leaving), feed.toggle, button('Refresh', list.reload)),
     upload?.progress,
     feed.panel,
     list.element,

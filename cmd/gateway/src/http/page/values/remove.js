@@ -20,7 +20,7 @@ export async function removeValue(value) {
     if (!(await remove(value).catch(nullIf(412)))) {
       throw new Error('Someone has changed this value since you opened it, so it was not deleted. Open it again.');
     }
-    toast(`Deleted ${shown(value.key)}.`, undo ? { undo } : { more: advice });
+    toast(`Deleted “${shown(value.key)}”.`, undo ? { undo } : { more: advice });
   };
   const body = [el('code', {}, shown(value.key)), undoing(undo && 'press Undo in the message that follows.', advice)];
   if (await dialog({ title: 'Delete this value?', body, verb: 'Delete', destroys: true, act })) {

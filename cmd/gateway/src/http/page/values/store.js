@@ -3,7 +3,7 @@
 // Short values go through `/batch`, because it takes every key and gives the exact bytes. In a path, a browser would
 // resolve the keys `.` and `..`, and it would unpack a value with a `Content-Encoding`.
 
-import { Problem, json, nullIf, request } from '../core/api.js';
+import { Problem, json, nullIf, request, serverTime } from '../core/api.js';
 import { bytesOfKey, escaped, fromBase64, toBase64, utf8 } from '../core/bytes.js';
 
 /** Longest value that the console holds in memory. */
@@ -69,6 +69,10 @@ export function traitsOf({ content_type, content_encoding, flags, expires_at: ex
  * @param {string} key @param {Blob} content @param {Traits} traits @param {string | null} version
  */
 export async function write(key, content, traits, version) {
+  const expiry = /^until=(\d+)$/.exec(traits.ttl ?? '')?.[1];
+  if (expiry && Number(expiry) <= Number(await serverTime())) {
+    throw new Error('Not stored: the value has expired meanwhile. It needs a new time to live.');
+  }
   if (content.size <= HELD_BYTES_MAX || !hasPath(key)) {
     const value_base64 = toBase64(new Uint8Array(await content.arrayBuffer()));
     const condition = version ? { if_match: version } : { if_none_match: '*' };

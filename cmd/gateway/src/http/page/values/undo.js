@@ -18,7 +18,7 @@ export function putBack(old, version) {
   return async () => {
     const written = await write(old.key, new Blob([old.content]), traitsOf(old), version).catch(nullIf(412));
     if (!written) throw new Error('The key has been written again since, so nothing was undone.');
-    toast(`Brought back ${shown(old.key)}.`);
+    toast(`Brought back “${shown(old.key)}”.`);
     refresh();
   };
 }

@@ -28,6 +28,9 @@ export function uploader(prefix, changed, signal) {
     if (!event.dataTransfer.types.includes('Files')) return;
     event.preventDefault();
     if (event.type !== 'drop') return;
+    if ([...event.dataTransfer.items].some((item) => item.webkitGetAsEntry()?.isDirectory)) {
+      return toast('The console uploads only files. For a folder, use tako import.', { level: 'bad' });
+    }
     // Another site can start a drag, so a drop alone writes nothing.
     const files = [...event.dataTransfer.files];
     const body = [code(files.map((file) => shown(prefix + file.name)).join('\n'))];
