@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{key::path_parameter, problem::Problem};
+use super::{key::path_parameter, problem::Problem, routes::unknown_path};
 
 /// Browsers load only what this process serves, and run no script or style that stands inside the page.
 /// They also refuse to make markup of a text.
@@ -87,7 +87,7 @@ pub(super) async fn on_page(headers: &HeaderMap) -> Response {
 }
 
 pub(super) async fn on_part(head: &mut Parts) -> Result<Response, Problem> {
-    let name = path_parameter(head).await?;
+    let name = path_parameter(head).await.map_err(|_| unknown_path(head))?;
     match PARTS.iter().find(|part| part.name == name) {
         Some(part) => Ok(part.answer(&head.headers)),
         None => Err(Problem::new(StatusCode::NOT_FOUND, "not found")

@@ -199,7 +199,7 @@ fn unserved(routes: Routes, head: &Parts) -> Response {
     refusal(first, Problem::method(&allowed.join(", ")))
 }
 
-fn unknown_path(head: &Parts) -> Problem {
+pub(super) fn unknown_path(head: &Parts) -> Problem {
     let (method, path) = (&head.method, head.uri.path());
     Problem::new(StatusCode::NOT_FOUND, "not found").detail(format!(
         "{method} {path} is unknown at this port; the main port of a node or proxy has /, /values/<key>, \
