@@ -18,7 +18,7 @@ use crate::{
     server::{CommonArgs, Server},
     stream::Totals,
     terminal::{Progress, note},
-    text::{counted, size},
+    text::{counted, shown_path, size},
 };
 
 /// Arguments of `tako export`.
@@ -77,7 +77,8 @@ impl ExportArgs {
             note(self.common.format.render(&text, &json));
             return Ok(());
         }
-        self.common.format.print(&text, &json)
+        let place = self.file.as_deref().or(self.folder.as_deref()).map(shown_path);
+        self.common.format.print(&format!("{text} to {}", place.unwrap_or_default()), &json)
     }
 
     fn prefix(&self) -> &[u8] {

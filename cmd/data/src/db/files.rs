@@ -170,7 +170,11 @@ impl DownloadArgs {
         };
         check_no_journal(path)?;
         let (answer, folder) = (self.ask(server)?, path.parent().unwrap_or(path));
-        let file = tempfile::Builder::new().permissions(permissions).tempfile_in(folder);
+        let file = tempfile::Builder::new()
+            .prefix("tako-")
+            .suffix(".partial")
+            .permissions(permissions)
+            .tempfile_in(folder);
         let mut file = file.at(path)?;
         let copied = copy(answer, |piece| file.write_all(piece).at(path))?;
         file.as_file().sync_all().at(path)?;

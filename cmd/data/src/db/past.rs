@@ -16,7 +16,8 @@ use crate::{
 #[derive(Deserialize, Serialize)]
 struct History {
     earliest: String,
-    bytes: u64,
+    /// Release 0.2.0 does not tell it.
+    bytes: Option<u64>,
     /// The newest comes first.
     points: Vec<Point>,
     marks: Vec<Mark>,
@@ -72,15 +73,14 @@ impl HistoryArgs {
         let points = history.points.iter().map(|it| format!("{}  {}", it.time, it.cause));
         let marks = history.marks.iter().map(|it| format!("{}  mark {}", it.time, it.name));
         let mut lines: Vec<String> = points.chain(marks).map(shown).collect();
-        lines.sort_by(|a, b| b.cmp(a));
+        lines.sort();
+        lines.reverse();
         self.common.format.print(&lines.join("\n"), &json!(history))?;
         if self.common.format == Format::Text {
             let History { earliest, bytes, next, .. } = history;
             let more = next.map(|it| format!("; for more, add --before {it}")).unwrap_or_default();
-            note(shown(format!(
-                "the history begins at {earliest} and takes {}{more}",
-                size(bytes)
-            )));
+            let room = bytes.map(|it| format!(", in {}", size(it))).unwrap_or_default();
+            note(shown(format!("changes since {earliest} are kept{room}{more}")));
         }
         Ok(())
     }
@@ -163,20 +163,32 @@ pub(super) fn undo_of_last(
     name: &str,
     cause: &str,
 ) -> Option<String> {
-    let undo = history(server, name, 100, None).ok().and_then(|History { points, .. }| {
-        let at = points.iter().position(|point| point.cause == cause)?;
-        let command = match points.get(at + 1).is_some_and(|before| before.cause != "delete") {
-            true => format!("restore --at {}", exact_time(points[at].timestamp.saturating_sub(1))),
-            false if cause == "delete" => return None,
-            false => "rm".to_owned(),
-        };
-        let end = if name.starts_with('-') { " --" } else { "" };
-        Some(format!("tako db {command}{}{end} {}", common.repeated(), quoted(name)))
-    });
+    let undo =
+        history(server, name, 100, None).ok().and_then(|History { points, next, .. }| {
+            let at = points.iter().position(|point| point.cause == cause)?;
+            let command = match points.get(at + 1).is_some_and(|before| before.cause != "delete") {
+                true => {
+                    format!("restore --at {}", exact_time(points[at].timestamp.saturating_sub(1)))
+                }
+                false if cause == "delete" || next.is_some() => return None,
+                false => "rm".to_owned(),
+            };
+            let end = if name.starts_with('-') { " --" } else { "" };
+            Some(format!("tako db {command}{}{end} {}", common.repeated(), quoted(name)))
+        });
     match &undo {
         _ if common.format == Format::Json => {}
         Some(command) => note(format!("to undo this: {command}")),
         None => note(format!("no history of {name} can be read, so an undo may need a backup")),
     }
     undo
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_history_of_release_0_2_0_is_read() {
+        let answer = r#"{"earliest":"2026-11-20T17:02:00Z","marks":[],"next":null,"points":[]}"#;
+        assert_eq!(serde_json::from_str::<super::History>(answer).expect("read").bytes, None);
+    }
 }

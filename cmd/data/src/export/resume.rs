@@ -48,6 +48,10 @@ impl Kept {
         if let Some(why) = kept.objection(server, wanted, &reader)? {
             return Err(conflict(path, &why));
         }
+        // A file may have its end, but not yet its name.
+        if !reader.is_cut_off && !matches!(kind, Kind::File(to) if to != path) {
+            return Err(conflict(path, "this export is complete, so there is nothing to resume"));
+        }
         if let (Kind::Folder(root, _), true) = (kind, has_gap) {
             scan(file, path, |reader, entry| match entry.file {
                 Some((name, _)) if kept.offset < reader.offset => root.remove(&name),
@@ -66,9 +70,7 @@ impl Kept {
         reader: &Reader,
     ) -> Result<Option<String>> {
         let Some(header) = &reader.header else { return Ok(Some("it is no export".to_owned())) };
-        if !reader.is_cut_off {
-            return Ok(Some("this export is complete, so there is nothing to resume".to_owned()));
-        }
+
         if header.prefix != wanted.prefix {
             return Ok(Some(format!("it has the prefix {}; repeat that", quoted(&header.prefix))));
         }

@@ -36,7 +36,7 @@ pub(crate) struct CommonArgs {
     /// File with the token for nodes and proxies [default: the variable TAKO_TOKEN]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// For data: use TLS, and trust this folder's ca.pem, or this file [default for https://: the system's authorities]
+    /// Use TLS as a client: trust this folder's ca.pem, or this file [default for https://: the system's authorities]
     #[arg(long, value_name = "DIR", env = "TAKO_TLS")]
     tls: Option<PathBuf>,
     /// Longest time to repeat a failed request, where that is safe

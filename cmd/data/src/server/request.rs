@@ -173,6 +173,12 @@ impl Answer<'_> {
         let (status, url) = (self.response.status(), &self.server.url);
         let problem: Value = self.json().unwrap_or_default();
         match (problem["detail"].as_str().or(problem["title"].as_str()), status.as_u16()) {
+            // This 404 says nothing about a value or a database.
+            (Some(detail), 404) if detail.contains("is unknown at this port") => {
+                DataError::invalid(format!(
+                    "{url} serves no data; check the port and the path of --url"
+                ))
+            }
             (Some(detail), code) => DataError::refused(code, detail),
             (None, 300..=400 | 404 | 405 | 501) => DataError::foreign(status),
             (None, code) => DataError::refused(code, &format!("{url} answered {status}")),

@@ -66,6 +66,10 @@ pub struct PutArgs {
 impl PutArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let (server, key) = (Server::new(&self.common)?, self.key.as_bytes());
+        if self.flags.is_some() && matches!(server.tells_attributes(key), Ok(false)) {
+            let text = "this server would drop the flags; upgrade it, or use tako import";
+            return Err(DataError::invalid(text));
+        }
         let entry = Entry {
             key: key.to_vec(),
             value: self.value()?,

@@ -177,7 +177,7 @@ impl RmArgs {
         let (at, server) = (exact_time(micros.saturating_sub(1)), self.common.repeated());
         let command = format!("tako ctl revert --at {at} --{option}={subject}{server}");
         if self.common.format == Format::Text {
-            note(format!("to undo this, if the cluster keeps a history: {command}"));
+            note(format!("to undo this: {command}"));
         }
         Some(command)
     }
@@ -186,6 +186,9 @@ impl RmArgs {
         let Tally { deleted, missing, superseded, undo } = tally;
         let json =
             json!({ "deleted": deleted, "missing": missing, "kept": superseded, "undo": undo });
+        if self.common.format == Format::Text && !undo.is_empty() {
+            note("an undo needs the setting `history`, which may lack writes of the last seconds");
+        }
         self.common.format.print(&format!("deleted {}", counted(*deleted, "value")), &json)
     }
 }

@@ -78,6 +78,8 @@ fn bad_input_is_named_and_no_link_is_followed() {
     user.must("tako import site; tako export all; tako export --folder out");
     assert_eq!(user.json("tako get css/a.css")["content_type"], "text/css");
     user.fails("tako export all", 4, "--overwrite");
+    user.fails("tako export all --resume", 4, "is complete");
+    user.must("cp all late.partial; tako export late --resume; cmp all late");
     user.fails("tako export --folder site", 4, "not empty");
     user.fails("tako export other/a.css --resume", 2, "cannot be resumed");
 

@@ -43,6 +43,7 @@ fn values_are_written_read_listed_and_watched() {
     assert_eq!(user.must("tako ls a/"), "a/1\na/\\xFF\\x1B +?\n");
     assert_eq!(user.must("tako ls --after .. --limit 1"), "a/1\n");
     assert_eq!(user.json("tako ls --prefix a/")[1]["key_base64"], "YS//GyArPw==");
+    user.fails("tako rm b --url $TAKO_URL/x", 2, "path of --url");
     user.fails("tako get b", 3, "no value");
     user.fails(&format!("tako ls --url 127.0.0.1:{}", free_port()), 6, "cannot reach");
 }
@@ -52,6 +53,8 @@ fn a_deletion_asks_at_a_terminal_and_its_hint_undoes_it() {
     let cluster = Cluster::started(1);
     let user = User::of(&cluster);
     user.must("for key in a/1 a/2 b; do tako put $key x; done");
+    // The history has only values that have reached the store.
+    user.must("tako ctl backup create");
     user.fails("tako rm --prefix ''", 2, "0 bytes");
     assert_eq!(user.must("tako rm --prefix a/ --dry-run"), "a/1\na/2\n");
     let screen = user.at_terminal("tako rm --prefix a/", "\n");
