@@ -15,7 +15,8 @@ A variable in the table stands for an option that the command line does not give
 The [guide](../guides/command-line.md) shows the commands for data, and the earlier spellings of options.
 ";
 
-/// An option that at least this many commands have is described once, at the top.
+/// An option that at least this many commands have is described once, at the top. Conditions stay with their
+/// commands, because readers look there for them.
 const COMMON_FROM: usize = 4;
 
 /// One line of text that is safe in a table's cell.
@@ -72,7 +73,9 @@ fn page() -> String {
     for row in commands.iter().flat_map(|(_, command)| rows(command)) {
         *uses.entry(row).or_default() += 1;
     }
-    let is_common = |row: &String| COMMON_FROM <= uses[row] && !row.contains("`--if-match");
+    let is_common = |row: &String| {
+        COMMON_FROM <= uses[row] && row.starts_with("| `--") && !row.contains("`--if-match")
+    };
     let mut page = INTRODUCTION.to_owned();
     page.push_str("\n## Options of many commands\n");
     table(&mut page, uses.keys().filter(|row| is_common(row)).cloned());
