@@ -158,9 +158,11 @@ test('a deletion asks first, spares a newer value, and can be undone', async () 
 
 test('the command that the console names brings a deleted folder back', async () => {
   await put("it's 5%41/a", 'kept');
+  // The history has only what has reached the object store, and a backup waits for that.
+  await cluster.run('tako ctl backup create stored');
   await tab.go("values?prefix=it's%205%2541/");
   await tab.press('Delete folder');
-  await tab.sees('Delete 1 value?', 'dialog');
+  await tab.sees(/Delete 1 value\?.*only seconds before/, 'dialog');
   await tab.look('values-delete');
   await tab.type('to confirm', 'delete');
   await tab.confirm('Delete all');

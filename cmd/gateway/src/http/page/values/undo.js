@@ -32,5 +32,6 @@ export async function revertAdvice(option, keys) {
   const time = await serverTime();
   const commands = keys.map((key) => `tako ctl revert --at ${time} --${option}=${shellWord(key)}`);
   const condition = safety ? "Within the history's reach" : 'If the cluster keeps a history';
-  return el('div', {}, `${condition}, an operator can run:`, code(commands.join('\n')));
+  const limit = el('small', {}, 'A value that was written only seconds before may not come back.');
+  return el('div', {}, `${condition}, an operator can run:`, code(commands.join('\n')), limit);
 }
