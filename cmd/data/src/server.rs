@@ -101,6 +101,14 @@ impl Server {
         }
     }
 
+    /// The id of the server's cluster. Release 0.2.0 does not tell it, and a balancer may refuse the question.
+    pub(crate) fn cluster(&self) -> Result<Option<String>> {
+        match self.retrying(|| self.request(Method::GET, "/healthz").send()) {
+            Err(DataError { status: Some(400..500), .. }) => Ok(None),
+            answer => Ok(answer?.header("x-tako-cluster").map(str::to_owned)),
+        }
+    }
+
     fn has_answered(&self) -> bool {
         self.has_answered.load(Relaxed)
     }

@@ -144,7 +144,7 @@ async fn check_traces(server: &dyn Server, prefix: &str, at_micros: u64) -> Resu
         return Ok(());
     }
     let text = "the history of segments does not reach back to that time, because segment_history was shorter; \
-                tako ctl status shows its start, and tako ctl restore --segment may reach further";
+                tako ctl status shows its start, and tako ctl restore --database may reach further";
     Err(UndoError::new(ErrorKind::NotFound, text))
 }
 
@@ -255,7 +255,7 @@ impl Plan {
         let cluster = revert.history.document.and_then(Published::cluster_id);
         let Some(window) = revert.history.settings.segment_history_of(cluster) else {
             let text = "this cluster keeps no history of segments; set segment_history: 1d for the future, and use \
-                        tako ctl restore --segment for the past";
+                        tako ctl restore --database for the past";
             return Err(UndoError::new(ErrorKind::Invalid, text));
         };
         // Segments that were deleted before this time are in no listing.

@@ -57,7 +57,8 @@ impl UploadArgs {
         let sent = request.if_match(self.if_match.as_deref()).if_absent(!replaces).send_once();
         let (version, _) =
             sent.map_err(|error| error.if_status(412, unmet).about(name))?.version()?;
-        let undo = replaces.then(|| undo_of_last(&server, &self.common, name, "upload")).flatten();
+        let undo =
+            replaces.then(|| undo_of_last(&server, &self.common, name, "upload", None)).flatten();
         let json = json!({ "database": name, "bytes": bytes, "version": version, "undo": undo });
         self.common.format.print(&format!("uploaded {name} ({})", size(bytes)), &json)
     }

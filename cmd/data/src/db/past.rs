@@ -150,22 +150,26 @@ impl RestoreArgs {
         let sent = request.slow().send_once();
         let answer = sent.map_err(|error| error.if_status(412, OTHER_VERSION).about(name))?;
         let (version, _) = answer.version()?;
-        let undo = undo_of_last(&server, &self.common, name, "restore");
+        let restored: serde_json::Value = answer.json().unwrap_or_default();
+        let undo = undo_of_last(&server, &self.common, name, "restore", restored["time"].as_str());
         let json = json!({ "database": name, "version": version, "undo": undo });
         self.common.format.print(&format!("restored {name} to {}", shown(&self.at)), &json)
     }
 }
 
-/// The command that undoes the newest change with this cause, if the history allows it. People get it as a hint.
+/// The command that undoes the newest change with this cause and time, if the history allows it. People get it as a hint.
 pub(super) fn undo_of_last(
     server: &Server,
     common: &CommonArgs,
     name: &str,
     cause: &str,
+    time: Option<&str>,
 ) -> Option<String> {
     let undo =
         history(server, name, 100, None).ok().and_then(|History { points, next, .. }| {
-            let at = points.iter().position(|point| point.cause == cause)?;
+            let at = points.iter().position(|point| {
+                point.cause == cause && time.is_none_or(|time| time == point.time)
+            })?;
             let command = match points.get(at + 1).is_some_and(|before| before.cause != "delete") {
                 true => {
                     format!("restore --at {}", exact_time(points[at].timestamp.saturating_sub(1)))

@@ -122,7 +122,7 @@ impl RmArgs {
         request.slow().send_once()?.version()?;
         let (verb, undo) = match self.purge {
             true => ("purged", None),
-            false => ("deleted", undo_of_last(server, &self.common, name, "delete")),
+            false => ("deleted", undo_of_last(server, &self.common, name, "delete", None)),
         };
         Ok((
             format!("{verb} {name}"),

@@ -74,7 +74,11 @@ impl Kept {
         if header.prefix != wanted.prefix {
             return Ok(Some(format!("it has the prefix {}; repeat that", quoted(&header.prefix))));
         }
-        // Another address belongs to the same cluster if it has the same version of a value.
+        if let (Some(begun), Some(present)) = (&header.cluster, &wanted.cluster) {
+            return Ok((begun != present)
+                .then(|| "it is of another cluster; name that one, or begin anew".to_owned()));
+        }
+        // Without ids, another address belongs to the same cluster if it has the same version of a value.
         if let Some(last) = self.last.as_ref().filter(|_| header.source != wanted.source)
             && listing::find(server, VALUES, &last.key)?.map(|row| row.version) != last.version
         {

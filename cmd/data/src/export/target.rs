@@ -47,7 +47,8 @@ impl Target {
                 (io::stdout().as_fd().try_clone_to_owned().at(&name)?.into(), name, Kind::Pipe)
             }
         };
-        let (header, mut kept) = (Header::new(&server.url, args.prefix()), Kept::default());
+        let (mut header, mut kept) = (Header::new(&server.url, args.prefix()), Kept::default());
+        header.cluster = server.cluster()?;
         if !matches!(kind, Kind::Pipe) {
             if let Err(TryLockError::WouldBlock) = file.try_lock() {
                 return Err(conflict(&path, "another export is writing it"));
@@ -113,13 +114,16 @@ fn open_file(args: &ExportArgs, path: &Path) -> Result<Opened> {
     }
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let partial = beside(&path, ".partial");
+    if partial.is_symlink() {
+        return Err(conflict(&partial, "it is a symbolic link; remove it"));
+    }
     let written = match (old.is_some(), partial.exists()) {
         _ if args.overwrite => partial,
         (_, true) if !args.resume => {
             return Err(conflict(&partial, "an export has begun; add --resume, or --overwrite"));
         }
         (true, false) if args.resume => path.clone(),
-        (true, false) => return Err(conflict(&path, "it exists already; --overwrite replaces it")),
+        (true, _) => return Err(conflict(&path, "it exists already; --overwrite replaces it")),
         _ => partial,
     };
     let file = File::options().read(true).write(true).create(true).truncate(false).open(&written);

@@ -54,7 +54,8 @@ impl<'a> Import<'a> {
             return Err(DataError::invalid("to resume a pipe, give --state FILE in each run"));
         }
         let saved = state_path.as_deref().map(State::load).transpose()?.flatten();
-        let mut state = State { url: server.url.clone(), ..State::default() };
+        let cluster = if args.dry_run { None } else { server.cluster()? };
+        let mut state = State { url: server.url.clone(), cluster, ..State::default() };
         state.position.mix(&[bytes(args.into.as_ref()), &[args.if_absent.into()]]);
         let sender = Sender::new(server, args.if_absent);
         let mut import = Self { args, source, sender, state, state_path, batch: Batch::default() };
@@ -62,6 +63,9 @@ impl<'a> Import<'a> {
             Some(saved) if args.resume => import.resume(server, saved)?,
             Some(_) => {
                 note("an earlier import was interrupted; without --resume, this one begins anew")
+            }
+            None if args.resume => {
+                note("there is no interrupted import, so this one begins with the first value")
             }
             None => {}
         }
@@ -104,7 +108,7 @@ impl<'a> Import<'a> {
             }
             return Err(if can_resume { error.and("to go on, add --resume") } else { error });
         }
-        if let Some(path) = &self.state_path {
+        if let Some(path) = self.state_path.filter(|_| self.state.tally.failed == 0) {
             let _ = fs::remove_file(path);
         }
         Ok(self.state.tally)
@@ -142,12 +146,11 @@ impl<'a> Import<'a> {
                 note(format!("skipped {}: a symbolic link or special file", shown_path(&path)));
                 self.state.tally.skipped += 1;
             }
-            Item::Value(Entry { expires_at: Some(at), .. }) if at <= SystemClock.now_micros() => {
-                self.state.tally.expired += 1;
-            }
             Item::Value(entry) => {
                 let key = [bytes(self.args.into.as_ref()), &entry.key].concat();
-                self.batch.bytes += key.len() + entry.value.len();
+                let attributes = entry.content_type.iter().chain(&entry.content_encoding);
+                self.batch.bytes +=
+                    key.len() + entry.value.len() + attributes.map(String::len).sum::<usize>();
                 self.batch.keys.insert(entry.key);
                 self.batch.entries.push(Entry { key, version: None, ..entry });
             }
@@ -155,7 +158,11 @@ impl<'a> Import<'a> {
     }
 
     fn flush(&mut self) -> Result<()> {
-        let entries = std::mem::take(&mut self.batch).entries;
+        let (mut entries, now) =
+            (std::mem::take(&mut self.batch).entries, SystemClock.now_micros());
+        // The write of an expired value would delete the present one.
+        let expired = entries.extract_if(.., |entry| entry.expires_at.is_some_and(|at| at <= now));
+        self.state.tally.expired += expired.count() as u64;
         let outcomes = match self.args.dry_run {
             true => entries.iter().map(|_| Outcome { status: 200, ..Outcome::default() }).collect(),
             false => self.sender.send(&entries)?,

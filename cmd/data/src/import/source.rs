@@ -15,7 +15,8 @@ use crate::{
     error::{AtPath as _, DataError, Result},
     folder::{Files, INDEX, Root},
     stream::Reader,
-    terminal::Progress,
+    terminal::{Progress, note},
+    text::shown_path,
 };
 
 pub(super) enum Item {
@@ -64,6 +65,12 @@ impl Source {
             true => (check(open()?, Some(&files))?, Some(open()?)),
             false => (0, None),
         };
+        if reader.is_none()
+            && let Some(export) =
+                fs::canonicalize(path).at(path)?.ancestors().find(|it| it.join(INDEX).exists())
+        {
+            warn_of_plain_files(export);
+        }
         Ok(Self { reader, total: Some(indexed + files.count()?), folder: Some((root, files)) })
     }
 
@@ -86,6 +93,9 @@ impl Source {
         let Some((root, files)) = &self.folder else { return Ok(None) };
         Ok(files.pop()?.map(|name| {
             let (key, path) = (name.as_os_str().as_bytes().to_vec(), root.path.join(&name));
+            if let Some(export) = path.parent().filter(|_| name.ends_with(INDEX)) {
+                warn_of_plain_files(export);
+            }
             if !key.starts_with(prefix) {
                 Item::Unwanted
             } else if path.symlink_metadata().is_ok_and(|it| !it.is_file()) {
@@ -95,6 +105,13 @@ impl Source {
             }
         }))
     }
+}
+
+fn warn_of_plain_files(export: &Path) {
+    note(format!(
+        "{} is an export, but its files are taken as plain ones; for their exact keys, types and expiry, import that folder",
+        shown_path(export)
+    ));
 }
 
 /// An entry with the content of a file as its value.

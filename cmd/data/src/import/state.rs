@@ -77,9 +77,10 @@ impl Position {
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct State {
     pub(super) url: String,
+    pub(super) cluster: Option<String>,
     pub(super) position: Position,
     pub(super) tally: Tally,
-    /// The key and the version of the last written value that does not expire. They identify the cluster.
+    /// The key and the version of the last written value that does not expire. They identify a cluster without an id.
     pub(super) written: Option<(Vec<u8>, String)>,
 }
 
@@ -111,6 +112,9 @@ impl State {
 
     /// True if the server belongs to the cluster that got the earlier values.
     pub(super) fn is_of(&self, server: &Server) -> Result<bool> {
+        if let (Some(begun), Some(present)) = (&self.cluster, server.cluster()?) {
+            return Ok(*begun == present);
+        }
         let is_same_url = self.url == server.url;
         let Some((key, version)) = &self.written else { return Ok(is_same_url) };
         match listing::find(server, VALUES, key) {

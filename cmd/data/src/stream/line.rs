@@ -17,6 +17,8 @@ pub(crate) struct Header {
     tako_export: u32,
     /// The URL of the server.
     pub(crate) source: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
     /// The prefix, with `%XX` for `%` and for bytes that are no UTF-8.
     pub(crate) prefix: String,
 }
@@ -24,7 +26,7 @@ pub(crate) struct Header {
 impl Header {
     pub(crate) fn new(source: &str, prefix: &[u8]) -> Self {
         let prefix = with_escapes(prefix, "%", |c| c == '%');
-        Self { tako_export: FORMAT, source: source.to_owned(), prefix }
+        Self { tako_export: FORMAT, source: source.to_owned(), cluster: None, prefix }
     }
 }
 
@@ -57,6 +59,7 @@ struct Fields {
     bytes: Option<u64>,
     tako_export: Option<u32>,
     source: Option<String>,
+    cluster: Option<String>,
     prefix: Option<String>,
     end: Option<End>,
 }
@@ -70,13 +73,14 @@ pub(super) fn parse(line: &[u8]) -> Result<Line, String> {
     })?;
     let has_key = fields.key.is_some() || fields.key_base64.is_some();
     match (fields.tako_export, fields.end.take()) {
-        (None, None) if fields.source.is_none() && fields.prefix.is_none() => {
+        (None, None) if [&fields.source, &fields.cluster, &fields.prefix] == [&None; 3] => {
             entry_of(fields).map(Line::Entry)
         }
         (None, Some(end)) if !has_key => Ok(Line::End(end)),
         (Some(FORMAT), None) if !has_key => Ok(Line::Header(Header {
             tako_export: FORMAT,
             source: fields.source.unwrap_or_default(),
+            cluster: fields.cluster,
             prefix: fields.prefix.unwrap_or_default(),
         })),
         (Some(format), _) if format != FORMAT => {

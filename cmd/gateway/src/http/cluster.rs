@@ -27,7 +27,10 @@ use crate::Gateway;
 
 /// Answers 200 while the process lives, with the time of its clock.
 pub(super) async fn on_healthz(gateway: &Gateway) -> Response {
-    ([("x-timestamp", gateway.serving.clock().now_micros().to_string())], "ok\n").into_response()
+    let cluster = gateway.serving.replica_client().config.current().cluster_id();
+    let cluster = cluster.map(|id| [(crate::guard::CLUSTER_HEADER, id.hex())]);
+    ([("x-timestamp", gateway.serving.clock().now_micros().to_string())], cluster, "ok\n")
+        .into_response()
 }
 
 /// Answers 200 if every partition has enough replicas for its quorums, or the cluster sleeps. With `?replicas=all`, all

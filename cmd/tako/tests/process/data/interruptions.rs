@@ -60,6 +60,11 @@ fn transfers_go_on_after_a_kill_and_outlast_a_node() {
     drop(until_break(&user, "tako import in", 1_500_000));
     user.fails("tako import in --resume --into x/", 4, "other values or options");
     user.fails(&format!("tako import in --resume {elsewhere}"), 4, "another cluster");
+    // The other cluster now seems to be at the same address, and has the same keys.
+    let same_address =
+        |file| format!("sed -i '1s|//127.0.0.1:[0-9]*|//127.0.0.1:{}|' {file}", other.proxy);
+    user.must(&format!("tako import {elsewhere} < in; {}", same_address("in.tako-import")));
+    user.fails(&format!("tako import in --resume {elsewhere}"), 4, "another cluster");
     let (mut import, bytes_left) =
         until_break(&user, "tako import in --resume > report 2>&1", 1_500_000);
     cluster.kill("n2");
@@ -76,6 +81,8 @@ fn transfers_go_on_after_a_kill_and_outlast_a_node() {
     drop(running);
     user.fails("test ! -e out; truncate -s -100 out.partial; tako export out", 4, "--resume");
     user.fails("tako export out --resume --prefix k", 4, "prefix");
+    user.fails("touch out; tako export out --resume", 4, "--overwrite");
+    user.must(&format!("rm out; {}", same_address("out.partial")));
     user.fails(&format!("tako export out --resume {elsewhere}"), 4, "another cluster");
     let (mut export, bytes_left) = until_break(&user, "tako export out --resume", 500_000);
     bytes_left.store(i64::MAX, SeqCst);
@@ -88,4 +95,10 @@ fn transfers_go_on_after_a_kill_and_outlast_a_node() {
     assert_eq!(user.json("tako export --folder files --resume")["resumed_after"], 60);
     assert_eq!(user.json("tako import files --dry-run")["imported"], 89);
     assert!(user.must("cat files/k/70") == "70".repeat(30_000));
+    user.fails("tako import files/k --dry-run", 0, "is an export");
+
+    // After a failed value, the earlier batches are not written again.
+    user.fails("mv files/k/99 away; tako import files", 2, "could not be imported");
+    user.must("mv away files/k/99; tako put k/10 newer; tako import files --resume");
+    assert_eq!(user.must("tako get k/10"), "newer");
 }
