@@ -41,14 +41,11 @@ test('the overview of a proxy has the health, the requests at other processes, a
   await overview.sees(/reads [1-9].*writes [1-9]/, '#view figure:first-child');
   await hasLine(overview, 'Latency', 'read');
   await overview.look('overview');
-  const { processes } = await (await fetch(`${cluster.http.n2}/traffic`)).json();
-  assert.deepEqual(
-    processes
-      .filter((it) => it.requests)
-      .map((it) => it.id)
-      .sort(),
-    ['n1', 'n2', 'n3', 'n4', 'p1'],
-  );
+  await eventually('a node has the counters of all processes', async () => {
+    const { processes } = await (await fetch(`${cluster.http.n2}/traffic`)).json();
+    const ids = processes.filter((it) => it.requests).map((it) => it.id);
+    return ids.sort().join() === 'n1,n2,n3,n4,p1';
+  });
 });
 
 test('nodes are listed, and a chart tells earlier moments by arrow keys', async () => {

@@ -173,9 +173,17 @@ test('a script from a link writes only after a question, and is undone', async (
   await tab.confirm('Run and commit');
   await tab.sees('120 rows changed');
   assert.equal(await books(), 0);
-  await tab.press('Undo');
+  await run('SELECT 4711');
+  await tab.sees('4711', '#result');
+  await tab.press('Undo', '#toasts');
   await tab.confirm('Restore');
   assert.equal(await books(), 120);
+});
+
+test('a relative time becomes a fixed one', async () => {
+  await tab.go('database?id=shop&at=-0s');
+  await tab.sees('You are reading the past');
+  assert.match(tab.page.url(), /at=\d{16}/);
 });
 
 test('a point of the timeline is browsed, branched and restored', async () => {

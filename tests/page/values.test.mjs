@@ -127,6 +127,17 @@ test('an edit keeps type, flags, expiry and line ends, and erases no other write
   await tab.sees('theirs', '.preview');
 });
 
+test('an edit of the expiry keeps the content of another client', async () => {
+  await tab.go('value?key=note');
+  await tab.press('Edit');
+  await tab.type('Expires in', '1d');
+  await put('note', 'newer');
+  await tab.press('Save', 'dialog');
+  await tab.sees('changed meanwhile', 'dialog');
+  await tab.confirm('Save');
+  assert.equal((await get('note')).value, 'newer');
+});
+
 test('an edit that would be expired at once is not reported as saved', async () => {
   await tab.go('value?key=session');
   await tab.press('Edit');

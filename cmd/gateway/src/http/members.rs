@@ -44,18 +44,29 @@ impl Member {
         limit: Duration,
     ) -> Result<Value, String> {
         let address = self.address.clone()?;
-        let mut request = Request::get(format!("{}?local", head.uri.path()));
-        if let Some(token) = head.headers.get(header::AUTHORIZATION) {
-            request = request.header(header::AUTHORIZATION, token);
-        }
-        if let Some(cluster) = gateway.serving.replica_client().cluster() {
-            request = request.header(CLUSTER_HEADER, cluster.hex());
-        }
+        let get = |path: &str| match gateway.serving.replica_client().cluster() {
+            Some(cluster) => Request::get(path).header(CLUSTER_HEADER, cluster.hex()),
+            None => Request::get(path),
+        };
         let network: Box<dyn Network> = match &gateway.options.certificates {
             Some(certificates) => Box::new(TlsNetwork::new(TcpNetwork, certificates.clone())),
             None => Box::new(TcpNetwork),
         };
-        let answer = timeout(limit, exchange(&*network, &address, request, None)).await;
+        let asking = async {
+            let mut request = get(&format!("{}?local", head.uri.path()));
+            if let Some(token) = head.headers.get(header::AUTHORIZATION) {
+                // Behind NAT, another service may have that address. It must not get the token.
+                if !exchange(&*network, &address, get("/version"), None)
+                    .await?
+                    .starts_with(b"tako ")
+                {
+                    return Err("another service has its address".to_owned());
+                }
+                request = request.header(header::AUTHORIZATION, token);
+            }
+            exchange(&*network, &address, request, None).await
+        };
+        let answer = timeout(limit, asking).await;
         let body = answer.map_err(|_| format!("no answer within {limit:?}"))??;
         serde_json::from_slice(&body).map_err(|error| error.to_string())
     }

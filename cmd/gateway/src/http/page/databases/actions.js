@@ -25,7 +25,6 @@ async function newestPoints(id) {
 /** A time or mark of the address, for people. @param {string} at */
 export function timeName(at) {
   if (/^[a-z]/i.test(at)) return `the mark “${at}”`;
-  if (at.startsWith('-')) return `${at.slice(1)} ago`;
   return moment(/^\d+$/.test(at) ? Number(at) / 1000 : at);
 }
 
@@ -139,10 +138,8 @@ export async function permitScript(id, sql) {
       destroys: true,
     });
   if (!(await newestPoints(id))) return (await ask(final())) ? {} : null;
-  if (
-    !(await ask(undoing('press Undo beside the result, or restore the mark ', el('code', {}, MARK), ' under History.')))
-  )
-    return null;
+  const advice = 'press Undo in the message that follows. Until the next script, History also has the mark ';
+  if (!(await ask(undoing(advice, el('code', {}, MARK), '.')))) return null;
   try {
     const { time } = await post(id, { mark: MARK });
     return { undo: () => restore({ id, at: time }) };

@@ -4,10 +4,11 @@
 
 import { here, note } from '../core/address.js';
 import { may } from '../core/api.js';
+import { shown } from '../core/bytes.js';
 import { colouredSql, statements } from '../ui/code.js';
 import { el } from '../ui/dom.js';
 import { plural, seconds } from '../ui/format.js';
-import { bar, button, notice, quiet, stack } from '../ui/widgets.js';
+import { bar, button, notice, quiet, stack, toast } from '../ui/widgets.js';
 import { permitScript } from './actions.js';
 import { grid } from './grid.js';
 import { csvButtons, run } from './sql.js';
@@ -61,7 +62,11 @@ function textArea(id) {
     copy.replaceChildren(...colouredSql(area.value), '\n');
   };
   area.value = here().options.sql ?? drafts.get(id) ?? FIRST_SCRIPT;
-  area.addEventListener('input', update);
+  area.addEventListener('input', () => {
+    update();
+    // The older script in the address would replace the draft after Back.
+    if (here().options.sql) note({ sql: false });
+  });
   update();
   return { area, frame: el('div', { class: 'editor' }, el('div', {}, copy, area)) };
 }
@@ -87,9 +92,8 @@ async function execute(target, sql, signal, onWrite) {
   if (!permit) return quiet('The script was not run.');
   const result = await timed(target, sql, { writes: true });
   const changes = result.isCut ? '' : `, ${plural(result.end.changes, 'row')} changed`;
-  return outcome(target, result, `Committed${changes}`, [
-    permit.undo && button('Undo', permit.undo, { icon: 'history' }),
-  ]);
+  if (permit.undo) toast(`Ran “${shown(sql.trim().split('\n')[0].slice(0, 60))}”.`, permit);
+  return outcome(target, result, `Committed${changes}`, []);
 }
 
 function outcome(target, { columns, rows, isCut, end, time }, effect, actions) {

@@ -105,9 +105,9 @@ function figures({ safety, nodes, asleep }) {
     return [seconds(Math.max(1, Math.round((Date.now() - Date.parse(time)) / 1000))), `back to ${moment(time)}`];
   };
   const age = safety?.unstored_seconds;
-  const unstored = age
-    ? [seconds(age), 'age of the oldest write that the object store lacks']
-    : ['None', 'the object store has all writes'];
+  const hasSilent = !asleep && nodes.some((node) => !node.live);
+  const none = hasSilent ? ['Unknown', 'none at the nodes that answer'] : ['None', 'the object store has all writes'];
+  const unstored = age ? [seconds(age), 'age of the oldest write that the object store lacks'] : none;
   const cents = nodes.map((node) => node.bill_cents).filter(Number.isFinite);
   const bill = [`$${(sum(cents) / 100).toFixed(2)}`, 'a month for requests, at the prices of S3'];
   const stored = (last?.processes ?? []).map((it) => it.stored_bytes).filter(Number.isFinite);

@@ -4,7 +4,6 @@ import { byId, el } from './dom.js';
 import { ago, moment } from './format.js';
 import { icon } from './icons.js';
 
-const TOASTS_MAX = 2;
 const TOAST_MS = 8_000;
 const TYPING_MS = 200;
 
@@ -48,7 +47,7 @@ export function toast(text, { level = 'good', undo, more } = {}) {
     button('', () => made.remove(), { icon: 'close', class: 'bare', 'aria-label': 'Dismiss' }),
   );
   byId('toasts').append(made);
-  if (TOASTS_MAX < byId('toasts').children.length) byId('toasts').firstChild.remove();
+  made.scrollIntoView({ block: 'nearest' });
   if (level === 'good' && !undo && !more) setTimeout(() => made.remove(), TOAST_MS);
 }
 

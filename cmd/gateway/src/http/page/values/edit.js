@@ -67,10 +67,13 @@ export async function editValue(value) {
   const theirs = el('div');
   let seen = value;
   const act = async () => {
-    const kept = { ...traitsOf(seen ?? value), content_encoding: value.content_encoding };
-    if (type.value !== value.content_type) kept.content_type = type.value;
+    const isEdited = area.value !== untouched;
+    const source = isEdited ? value : (seen ?? value);
+    if (!source.content) throw new Error('Not saved: this value has become too large for the console.');
+    const kept = { ...traitsOf(seen ?? value), content_encoding: source.content_encoding };
+    if (isEdited || type.value !== value.content_type) kept.content_type = type.value;
     kept.ttl = expiresIn() ?? kept.ttl;
-    const edited = area.value === untouched ? value.content : area.value.replaceAll('\n', ends[0] ?? '\n');
+    const edited = isEdited ? area.value.replaceAll('\n', ends[0] ?? '\n') : source.content;
     const version = await write(value.key, new Blob([edited]), kept, seen?.version ?? null).catch(nullIf(412));
     if (version) return toast(`Saved “${shown(value.key)}”.`, { undo: seen ? putBack(seen, version) : undefined });
     seen = await read(value.key);

@@ -32,9 +32,11 @@ export async function removeValue(value) {
 export async function removeFolder(prefix) {
   const { values, cursor } = await json(`/values/${query({ prefix, limit: COUNTED_MAX })}`);
   const word = textInput({ required: true });
+  // A failed attempt may have deleted some values, so the time of the first one counts.
+  let more;
   const act = async () => {
     if (word.value.trim().toLowerCase() !== 'delete') throw new Error('Nothing was deleted. Type the word delete.');
-    const more = await revertAdvice('prefix', [prefix]);
+    more ??= await revertAdvice('prefix', [prefix]);
     const { deleted } = await json(`/values/${query({ prefix })}`, { method: 'DELETE' });
     toast(`Deleted ${plural(deleted, 'value')}.`, { more });
   };

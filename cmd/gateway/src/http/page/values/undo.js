@@ -32,6 +32,11 @@ export async function revertAdvice(option, keys) {
   const time = await serverTime();
   const commands = keys.map((key) => `tako ctl revert --at ${time} --${option}=${shellWord(key)}`);
   const condition = safety ? "Within the history's reach" : 'If the cluster keeps a history';
-  const limit = el('small', {}, 'A value that was written only seconds before may not come back.');
+  const limit = el(
+    'small',
+    {},
+    'That also takes back later writes there; --dry-run shows them. ',
+    'A value that was written only seconds before may not come back.',
+  );
   return el('div', {}, `${condition}, an operator can run:`, code(commands.join('\n')), limit);
 }
