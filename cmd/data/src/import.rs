@@ -21,7 +21,8 @@ use self::{run::Import, source::Source, state::Tally};
 use crate::{
     error::{DataError, Result},
     server::{CommonArgs, Server},
-    text::{beside, counted},
+    terminal::note,
+    text::{beside, counted, shown},
 };
 
 /// Arguments of `tako import`.
@@ -69,6 +70,14 @@ impl ImportArgs {
     pub(crate) fn run(&self) -> Result<()> {
         if self.path().is_none() && io::stdin().is_terminal() {
             return Err(DataError::invalid("name a file or a folder, or send an export by a pipe"));
+        }
+        if let Some(into) = self
+            .into
+            .as_ref()
+            .and_then(|it| it.to_str())
+            .filter(|it| it.ends_with(char::is_alphanumeric))
+        {
+            note(shown(format!("--into adds no slash, so a key x becomes {into}x")));
         }
         let (server, state_path) = (Server::new(&self.common)?, self.state_path());
         let source = Source::open(self.path(), state_path.as_deref());

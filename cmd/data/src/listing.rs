@@ -9,6 +9,7 @@ use crate::{
     entry::either,
     error::{DataError, Result},
     server::Server,
+    terminal::note,
     text::escaped,
 };
 
@@ -48,6 +49,9 @@ pub(crate) struct RangeArgs {
 
 impl RangeArgs {
     pub(crate) fn listing<'a>(&self, server: &'a Server, route: &str) -> Listing<'a> {
+        if self.prefix.bytes().ends_with(b"*") {
+            note("a prefix is no pattern, so its * stands for itself");
+        }
         let after = self.after.as_ref().map(|it| it.as_bytes());
         let listing = Listing::new(server, route, self.prefix.bytes()).after(after);
         listing.limit(self.limit.unwrap_or(usize::MAX))

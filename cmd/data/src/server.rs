@@ -109,6 +109,12 @@ impl Server {
         }
     }
 
+    /// The prefixes that the token opens, in words.
+    fn token_prefixes(&self) -> Option<String> {
+        let mut rights: serde_json::Value = self.document("/token").ok()?;
+        Some(serde_json::from_value::<Vec<String>>(rights["prefixes"].take()).ok()?.join(" or "))
+    }
+
     fn has_answered(&self) -> bool {
         self.has_answered.load(Relaxed)
     }

@@ -103,7 +103,7 @@ impl History<'_> {
             Some(micros) => {
                 state.reached_micros = state.reached_micros.max(micros).min(point.at_micros)
             }
-            None => self.refuse_gap(&state)?,
+            None => self.refuse_gap(&state, is_selected).await?,
         }
         Ok(state)
     }
@@ -133,7 +133,7 @@ impl History<'_> {
         }
         let end = end_of(&partitions);
         let mut state = self.measure(point, partitions, is_selected).await?;
-        self.refuse_gap(&state)?;
+        self.refuse_gap(&state, is_selected).await?;
         if !is_stored {
             state.reached_micros = state.reached_micros.min(end);
         }
@@ -173,16 +173,29 @@ impl History<'_> {
         Ok(State { point, reached_micros: reached.unwrap_or(point.at_micros), partitions })
     }
 
-    fn refuse_gap(&self, state: &State) -> Result<(), UndoError> {
+    /// The last time before a gap that is not in another one, as far as the store tells.
+    async fn time_before_gaps(&self, state: &State, is_selected: KeyFilter<'_>) -> u64 {
+        let mut point = PointInTime { at_micros: state.reached_micros, ..state.point };
+        while let Ok(partitions) = self.backups.states_at(point, self.observe).await
+            && let Ok(earlier) = self.measure(point, partitions, is_selected).await
+            && self.is_refused(&earlier)
+        {
+            point.at_micros = earlier.reached_micros;
+        }
+        point.at_micros
+    }
+
+    async fn refuse_gap(&self, state: &State, is_selected: KeyFilter<'_>) -> Result<(), UndoError> {
         if !self.is_refused(state) {
             return Ok(());
         }
         let (at, reached) = (format_time(state.point.at_micros), format_time(state.reached_micros));
+        let earlier = format_time(Box::pin(self.time_before_gaps(state, is_selected)).await);
         Err(UndoError::new(
             ErrorKind::NotFound,
             format!(
                 "the store has no state of {at}, because writes did not reach it from {reached} on; give --at \
-                 {reached}, or --accept-gap for all that is known of {at}"
+                 {earlier}, or --accept-gap for all that is known of {at}"
             ),
         ))
     }

@@ -9,12 +9,15 @@ use hyper::{Method, Request, Response, http::request::Builder};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
 use tako_types::{Clock, ErrorKind, Version};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::{Selection, UndoError};
 
 /// Keys in one page of a listing.
 const PAGE: usize = 10_000;
+/// Pause after a request above the token's rate, and the most such pauses without progress.
+pub(crate) const RATE_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RATE_PAUSES_MAX: usize = 30;
 /// Questions for the time. The quickest answer counts.
 const CLOCK_SAMPLES: usize = 3;
 /// A `Date` has whole seconds, and a server renews it once a second.
@@ -64,7 +67,14 @@ impl dyn Server + '_ {
     ) -> Result<Response<Bytes>, UndoError> {
         let invalid =
             |error: hyper::http::Error| UndoError::new(ErrorKind::Invalid, error.to_string());
-        self.send(head.body(body).map_err(invalid)?).await
+        let request = head.body(body).map_err(invalid)?;
+        for _ in 0..RATE_PAUSES_MAX {
+            match self.send(request.clone()).await? {
+                answer if answer.status() == 429 => sleep(RATE_PAUSE).await,
+                answer => return Ok(answer),
+            }
+        }
+        self.send(request).await
     }
 
     /// A request without a body that must succeed.

@@ -9,7 +9,7 @@ use tako_types::{Version, media::told_type};
 
 use crate::{
     Action, Event, Report, Revert, UndoError,
-    server::{detail, escaped, refusal, request},
+    server::{RATE_PAUSE, RATE_PAUSES_MAX, detail, escaped, refusal, request},
 };
 
 const BATCH_ITEMS: usize = 1_000;
@@ -142,11 +142,22 @@ impl<'a> Writes<'a> {
 
     /// Sends the writes that wait.
     pub(crate) async fn send(&mut self) -> Result<(), UndoError> {
-        let (lines, keys) = (std::mem::take(&mut self.lines), std::mem::take(&mut self.keys));
-        if keys.is_empty() {
-            return Ok(());
+        let mut pauses = 0;
+        while let before @ 1.. = self.keys.len() {
+            self.send_once(pauses < RATE_PAUSES_MAX).await?;
+            pauses = if self.keys.len() < before { 0 } else { pauses + 1 };
+            if !self.keys.is_empty() {
+                tokio::time::sleep(RATE_PAUSE).await;
+            }
         }
-        let answer = self.revert.server.ask(request(Method::POST, "/batch"), lines.into()).await?;
+        Ok(())
+    }
+
+    /// If it `may_wait`, the writes above the token's rate stay for the next call.
+    async fn send_once(&mut self, may_wait: bool) -> Result<(), UndoError> {
+        let (lines, keys) = (std::mem::take(&mut self.lines), std::mem::take(&mut self.keys));
+        let answer =
+            self.revert.server.ask(request(Method::POST, "/batch"), lines.clone().into()).await?;
         if !answer.status().is_success() {
             return Err(refusal(&answer));
         }
@@ -154,14 +165,21 @@ impl<'a> Writes<'a> {
         if text.lines().count() != keys.len() {
             return Err(UndoError::unavailable("the answer was cut off"));
         }
-        for (key, line) in keys.iter().zip(text.lines()) {
+        for ((key, item), line) in
+            keys.into_iter().zip(lines.split_inclusive('\n')).zip(text.lines())
+        {
             let row: Value = serde_json::from_str(line).unwrap_or_default();
             let outcome = Outcome {
                 status: row["status"].as_u64().unwrap_or_default(),
                 is_superseded: row["superseded"] == true,
                 error: row["error"].as_str().unwrap_or(line).to_owned(),
             };
-            self.count(key, &outcome)?;
+            if may_wait && outcome.status == 429 {
+                self.lines += item;
+                self.keys.push(key);
+            } else {
+                self.count(&key, &outcome)?;
+            }
         }
         Ok(())
     }

@@ -76,7 +76,14 @@ fn sizes_of(server: &Server, page: &[Keyed]) -> Result<HashMap<Vec<u8>, u64>> {
     let names: Vec<_> = page.iter().map(|(name, _)| String::from_utf8_lossy(name)).collect();
     let query = json!({ "sql": SIZE, "segments": names });
     let request = || server.request(Method::POST, "/sql/").slow().body(query.to_string().into());
-    let sizes: Sizes = server.retrying(|| request().send()?.json())?;
+    let sizes: Sizes = match server.retrying(|| request().send()?.json()) {
+        // The request fails if each database does.
+        Err(error) if error.status == Some(500) => {
+            note(format!("the sizes are unknown: {error}"));
+            return Ok(HashMap::new());
+        }
+        sizes => sizes?,
+    };
     for Failed { segment, error } in sizes.failed {
         note(shown(format!("the size of {segment} is unknown: {error}")));
     }

@@ -8,7 +8,7 @@ use super::{NO_DATABASE, OTHER_VERSION, name, past::undo_of_last, path_of};
 use crate::{
     error::{DataError, Result},
     listing::{self, DATABASES, DELETED_DATABASES, Listing},
-    output::List,
+    output::{Format, List},
     server::{CommonArgs, Method, Server},
     terminal::{GuardArgs, confirm, note},
     text::counted,
@@ -57,6 +57,9 @@ impl RmArgs {
             note("no database matches");
         } else if self.guard.asks() && !self.guard.dry_run {
             confirm(&self.question(&server, &names))?;
+        }
+        if self.purge && self.common.format == Format::Text {
+            note("a purge leaves backups, and files that other programs have put into the bucket");
         }
         let (mut list, mut printed, mut missing) = (List::new(self.common.format), Ok(()), 0);
         for name in &names {

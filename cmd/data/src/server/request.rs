@@ -170,7 +170,7 @@ impl Answer<'_> {
     }
 
     fn refusal(self) -> DataError {
-        let (status, url) = (self.response.status(), &self.server.url);
+        let (status, server, url) = (self.response.status(), self.server, &self.server.url);
         let problem: Value = self.json().unwrap_or_default();
         match (problem["detail"].as_str().or(problem["title"].as_str()), status.as_u16()) {
             // This 404 says nothing about a value or a database.
@@ -179,7 +179,18 @@ impl Answer<'_> {
                     "{url} serves no data; check the port and the path of --url"
                 ))
             }
-            (Some(detail), code) => DataError::refused(code, detail),
+            (Some(detail), 403)
+                if detail.contains("for other keys")
+                    && let Some(prefixes) = server.token_prefixes() =>
+            {
+                DataError::refused(
+                    403,
+                    &format!("the token opens only keys that begin with {prefixes}"),
+                )
+            }
+            (Some(detail), code) => {
+                DataError::refused(code, &detail.replace("?history", "tako db history"))
+            }
             (None, 300..=400 | 404 | 405 | 501) => DataError::foreign(status),
             (None, code) => DataError::refused(code, &format!("{url} answered {status}")),
         }

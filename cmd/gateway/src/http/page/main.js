@@ -39,7 +39,7 @@ let leaving = new AbortController();
 function show() {
   leaving.abort();
   leaving = new AbortController();
-  for (const dialog of document.querySelectorAll('dialog')) dialog.close();
+  for (const dialog of document.querySelectorAll('dialog')) if (!dialog.dataset.hasText) dialog.close();
   if (!here().path) replace(home());
   const { path, options } = here();
   const view = VIEWS.get(path);

@@ -112,7 +112,7 @@ pub(super) async fn run(args: RevertArgs) -> Result<ExitCode, Failure> {
     let cluster =
         AtUrl::new(args.url.clone(), CoordinatorsArgs::new(args.source.named.clone(), ask));
     let server = cluster.of_cluster(source.store.cluster_id(None).await?).servers().await?;
-    let shown = RefCell::new(Shown::new(&order, args.output));
+    let shown = RefCell::new(Shown::new(&order, args.output, args.token_file.as_deref()));
     let outcome = source
         .with_history(
             &args.source.tls,

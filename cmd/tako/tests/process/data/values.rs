@@ -101,3 +101,25 @@ fn a_client_needs_only_the_authority_and_a_token_for_its_prefix() {
     user.fails(&format!("tako export all {access}"), 2, "token");
     assert_eq!(user.must("find . -name 'all*'"), "");
 }
+
+#[test]
+fn an_undo_keeps_to_the_rate_of_its_token_and_slips_get_hints() {
+    let mut cluster = Cluster::new(1);
+    let user = User::of(&cluster);
+    let token =
+        user.json("tako token a --scope read --scope write --prefix a --rate 20 --file tokens");
+    user.write("token", token["token"].as_str().expect("a token"));
+    cluster.arguments = vec![format!("--tokens={}", user.path("tokens").display())];
+    cluster.start();
+    user.fails(
+        "mkdir many; touch many/{1..50}; tako import many --into a --token-file token",
+        0,
+        "no slash",
+    );
+    user.fails("tako ls 'a*' --token-file token", 0, "no pattern");
+    user.fails("tako ls --token-file token", 2, "only keys that begin with a");
+    user.must("tako ctl backup create");
+    let [_, notes] = user.run("tako rm --prefix a --token-file token", 0);
+    user.undo(&notes);
+    assert_eq!(user.must("tako ls a --token-file token").lines().count(), 50);
+}

@@ -202,7 +202,7 @@ async fn read(
 pub(crate) fn without_lost_file(error: SegmentError, is_past: bool) -> SegmentError {
     match error {
         SegmentError::FileReplaced if is_past => SegmentError::Conflict(
-            "the segment was a file in a bucket at that time, and this file has been replaced since".into(),
+            "the segment was a file in a bucket at that time, and this file has been deleted or replaced since".into(),
         ),
         error => error,
     }

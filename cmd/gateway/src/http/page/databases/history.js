@@ -35,7 +35,7 @@ export function historyTab({ id }, leaving) {
       button(label, () => go('database', { id, tab: 'history', before: time }), { disabled: !isPossible });
     return stack(
       bar(
-        quiet(`The history reaches back to ${moment(history.earliest)}, and takes ${bytes(history.bytes)}.`),
+        quiet(`Changes since ${moment(history.earliest)} are kept, and take ${bytes(history.bytes)}.`),
         timeForm(id),
         may('write', id) && present?.cause !== 'delete' && button('New mark', () => mark(id), { icon: 'add' }),
       ),

@@ -20,9 +20,9 @@ export function dialog({ title, body, verb, act, destroys, isWide }) {
   const submit = verb && el('button', { class: destroys ? 'primary danger' : 'primary' }, verb);
   const form = el('form', { class: 'stack' }, el('h2', {}, title), ...body, failure, bar(cancel, submit));
   const box = el('dialog', { 'aria-label': title, class: isWide ? 'wide' : null }, form);
-  let hasText = false;
-  form.addEventListener('input', ({ target }) => (hasText ||= target instanceof HTMLTextAreaElement));
-  box.addEventListener('cancel', (event) => (hasText || cancel.disabled) && event.preventDefault());
+  // Typed text outlasts Escape and Back.
+  form.addEventListener('input', ({ target }) => target instanceof HTMLTextAreaElement && (box.dataset.hasText = 'yes'));
+  box.addEventListener('cancel', (event) => (box.dataset.hasText || cancel.disabled) && event.preventDefault());
   form.addEventListener('submit', async (event) => {
     event.preventDefault();
     if (cancel.disabled) return;

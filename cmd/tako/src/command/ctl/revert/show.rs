@@ -1,5 +1,7 @@
 //! Prints the events and the result of a revert. Changes and the result go to standard output, all else to standard error.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 use tako_segments::format_time;
 use tako_undo::{Action, Counts, Event, Order, Report};
@@ -13,6 +15,7 @@ use crate::{
 pub(super) struct Shown<'a> {
     order: &'a Order,
     output: Output,
+    token_file: Option<&'a Path>,
     /// Present once the changes have begun.
     undo_micros: Option<u64>,
     /// The segments that were named, for JSON.
@@ -44,8 +47,8 @@ pub(in crate::command::ctl) fn quoted(word: &str) -> String {
 }
 
 impl<'a> Shown<'a> {
-    pub(super) fn new(order: &'a Order, output: Output) -> Self {
-        Self { order, output, undo_micros: None, segments: Vec::new() }
+    pub(super) fn new(order: &'a Order, output: Output, token_file: Option<&'a Path>) -> Self {
+        Self { order, output, token_file, undo_micros: None, segments: Vec::new() }
     }
 
     pub(super) fn event(&mut self, event: Event<'_>) {
@@ -92,12 +95,15 @@ impl<'a> Shown<'a> {
     /// The command that undoes this one.
     fn undo_command(&self, micros: u64) -> String {
         let mut command = format!("tako ctl revert --at {}", format_time(micros));
+        if let Some(file) = self.token_file {
+            command += &format!(" --token-file {}", quoted(&file.to_string_lossy()));
+        }
         let (values, segments) = (&self.order.values, &self.order.segments);
         if [values, segments].iter().all(|it| it.as_ref().is_some_and(|it| it.text.is_empty())) {
             return command + " --all";
         }
         for (selection, options) in
-            [(values, ["prefix", "key"]), (segments, ["segments", "segment"])]
+            [(values, ["prefix", "key"]), (segments, ["databases", "database"])]
         {
             if let Some(selection) = selection {
                 let between = if selection.text.starts_with('-') { '=' } else { ' ' };
