@@ -122,7 +122,7 @@ impl<'a> Import<'a> {
                 // All values before a break in a pipe are written.
                 end => return self.flush().and(end.map(drop)),
             };
-            // Of two values of one key, the later must win.
+            // The later of two values with one key must win.
             if matches!(&item, Item::Value(entry) if self.batch.keys.contains(&entry.key)) {
                 self.flush()?;
             }

@@ -61,7 +61,7 @@ pub(in crate::http) async fn folders(gateway: &Gateway, head: &Parts) -> Result<
         if is_end || PAGE_TIME < begun.elapsed() {
             break last.filter(|_| !is_end);
         }
-        // Of a large folder, only the first key is of use.
+        // A large folder needs only its first key.
         wanted =
             ((values.len() + folders.len() - before) * FETCHED_MIN).clamp(FETCHED_MIN, AT_ONCE);
     };
