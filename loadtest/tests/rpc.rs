@@ -326,7 +326,7 @@ async fn a_version_ahead_of_the_clock_costs_one_write_and_is_then_passed() {
 async fn answers_that_are_no_votes_or_to_something_else_are_errors() {
     let report = bench(Fault::NotVoting, "").await;
     assert!(report.target.reads.requests == 0, "{report}");
-    assert!(report.target.errors.contains_key("RPC replica cannot vote yet"), "{report}");
+    assert!(report.target.errors.contains_key("RPC replica does not serve reads yet"), "{report}");
     let report = bench(Fault::WrongAnswer, "--no-preload --read-share 0 --requests 40").await;
     assert!(!report.passed);
     assert_eq!(report.target.errors.get("RPC answer of the wrong type"), Some(&40), "{report}");

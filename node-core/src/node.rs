@@ -110,7 +110,7 @@ pub enum NodeError {
     Stopped,
     /// The configuration does not name this node.
     #[error(
-        "node {node} is not in deployment `{deployment}` of configuration {epoch}; its nodes are {nodes}"
+        "node {node} is not in layout `{deployment}` of configuration {epoch}; its nodes are {nodes}"
     )]
     Unknown {
         /// This node.
@@ -456,7 +456,9 @@ impl Node {
             })
             .await;
         match marked {
-            Ok(()) => tracing::error!("the journal failed: restart this node, it will refill"),
+            Ok(()) => tracing::error!(
+                "the journal failed: restart this node, and it recovers from the other replicas"
+            ),
             Err(error) => tracing::error!("cannot mark the data folder for recovery: {error}"),
         }
     }

@@ -70,7 +70,7 @@ impl std::fmt::Display for LostState {
         match self {
             Self::RolledBack { partition, covered, last } => write!(
                 f,
-                "the data folder was rolled back: the snapshot of partition {partition} covers \
+                "the data folder was rolled back: the snapshot of partition {partition} has \
                  entries up to {covered}, but the journal ends at {last}"
             ),
             Self::OldFolder { known } => {

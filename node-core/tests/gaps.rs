@@ -132,7 +132,7 @@ async fn a_lost_partition_stops_restores_and_backups_until_its_loss_is_accepted(
     let backup = backups.create(&name, About::default(), &|_| {}).await.map(drop);
     for refused in [restore, backup] {
         let refused = refused.expect_err("a partition is lost").to_string();
-        assert!(refused.contains("partition 0: all steps are missing"), "{refused}");
+        assert!(refused.contains("partition 0: all snapshots are missing"), "{refused}");
     }
     let older = backups.refuse_older_copy([(PartitionId(1), StepNumber(99))].into()).await;
     assert!(older.expect_err("it lacks that step").to_string().contains("is an older copy"));

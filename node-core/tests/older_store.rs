@@ -93,7 +93,10 @@ async fn accept(cluster: &mut Cluster, ids: &[&str]) {
     for id in ids {
         cluster.serves(id).await;
         let losses = cluster.node(id).replica.engine().findings().losses();
-        assert!(losses.iter().any(|it| it.contains("had lost steps of partition")), "{losses:?}");
+        assert!(
+            losses.iter().any(|it| it.contains("had lost snapshots of partition")),
+            "{losses:?}"
+        );
     }
 }
 

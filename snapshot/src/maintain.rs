@@ -306,7 +306,7 @@ async fn run_work(
             let tick = floor_millis(&manifest);
             match compact::run(&shared, partition, &stop, tick, Merge::All, &manifest).await {
                 Ok(compacted) => done.compacted = compacted,
-                Err(error) => warn!(%partition, %error, "purged segments are still in the tables"),
+                Err(error) => warn!(%partition, %error, "purged databases are still in the tables"),
             }
         }
         MaintenanceWork::Collect { lease_again } => {

@@ -144,7 +144,7 @@ impl Keeper {
                 tracing::warn!(
                     name,
                     partitions,
-                    "some partitions took no step, so the backup has what the log has of them"
+                    "some partitions wrote no new snapshot, so the backup has what the log has of them"
                 );
             }
         }

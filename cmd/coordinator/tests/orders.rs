@@ -242,7 +242,7 @@ async fn an_order_does_not_wait_for_all_the_steps_that_hang() {
     world.until_phase(Some(Phase::Leave)).await;
     until("it asks for steps", async || {
         let status = c1.status().await;
-        status["migration"]["waits_for"].to_string().contains("a step of").then_some(())
+        status["migration"]["waits_for"].to_string().contains("new snapshots of").then_some(())
     })
     .await;
     let asked = Instant::now();

@@ -90,12 +90,17 @@ pub(crate) enum TroughError {
 
 impl From<SegmentError> for TroughError {
     fn from(error: SegmentError) -> Self {
+        // Trough calls a database a segment, and clients recognise a missing one by the text.
+        let text = match &error {
+            SegmentError::Script(_) => error.to_string(),
+            _ => error.to_string().replace(" database", " segment"),
+        };
         match error {
             SegmentError::Cold => {
-                let body = axum::Json(json!({ "error": error.to_string() }));
+                let body = axum::Json(json!({ "error": text }));
                 Self::Answer(Box::new((StatusCode::BAD_REQUEST, body).into_response()))
             }
-            _ => Self::Server(error.to_string()),
+            _ => Self::Server(text),
         }
     }
 }

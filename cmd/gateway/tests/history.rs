@@ -128,8 +128,8 @@ async fn marks_and_restores_are_exact_within_one_second_and_each_can_be_undone()
     done(&place, "POST", "s?restore&at=three").await;
     ok(&place, "s", "VACUUM").await;
     done(&place, "DELETE", "s").await;
-    read(&place, "s").await.problem(404, "no segment");
-    ask(&place, "DELETE", "s").await.problem(404, "no segment");
+    read(&place, "s").await.problem(404, "no database");
+    ask(&place, "DELETE", "s").await.problem(404, "no database");
     assert_eq!(done(&place, "GET", "").await["segments"], json!([]));
     assert_eq!(done(&place, "GET", "?overview").await["count"], 0);
     assert_eq!(done(&place, "GET", "?deleted").await["segments"][0]["key"], "s");
@@ -188,11 +188,11 @@ async fn a_branch_outlives_the_purge_of_its_source_which_leaves_no_record() {
     done(&place, "PUT", &format!("then?from=s&at={}", times[19])).await;
     done(&place, "PUT", "now?from=s").await;
     ask(&place, "PUT", "now?from=s&at=-5s").await.problem(409, "exists");
-    ask(&place, "PUT", "other?from=none").await.problem(404, "no segment");
+    ask(&place, "PUT", "other?from=none").await.problem(404, "no database");
     done(&place, "DELETE", "s").await;
     done(&place, "DELETE", "s?purge").await;
-    ask(&place, "GET", "s?history").await.problem(404, "no segment");
-    ask(&place, "POST", &format!("s?restore&at={}", times[19])).await.problem(404, "no segment");
+    ask(&place, "GET", "s?history").await.problem(404, "no database");
+    ask(&place, "POST", &format!("s?restore&at={}", times[19])).await.problem(404, "no database");
     write_rows(&place, "then", 1, 1).await;
     assert_eq!([count(&place, "then").await, count(&place, "now").await], [21, 25]);
     done(&place, "DELETE", "then?purge").await;

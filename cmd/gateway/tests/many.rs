@@ -55,7 +55,7 @@ async fn rows_of_matching_segments_are_reduced_and_failed_ones_are_named() {
         many(&place, "strict&match=%5EShop-%5Cd+$", sums.clone()).await.json()["rows"],
         rows
     );
-    many(&place, "match=nothing", sums.clone()).await.problem(404, "no segment matches");
+    many(&place, "match=nothing", sums.clone()).await.problem(404, "no database matches");
     many(&place, "match=(", sums).await.problem(400, "no regular expression");
     many(&place, "match=-1", json!({"sql": "DELETE FROM t"})).await.problem(403, "may only read");
     for (reduce, says) in

@@ -339,7 +339,7 @@ async fn a_change_of_a_segment_happens_only_at_the_version_that_it_names() {
         })
         .await;
     }
-    place.get("/segments/s?history").await.problem(404, "no segment");
+    place.get("/segments/s?history").await.problem(404, "no database");
     let (absent, create) = ("If-None-Match: *\r\n", b"CREATE TABLE t (x)");
     place.ask("POST", "/sql/s?schema=default", absent, create).await.problem(400, "schema");
     assert_eq!(place.ask("POST", "/sql/s", absent, create).await.status, 200);

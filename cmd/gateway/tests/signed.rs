@@ -183,7 +183,7 @@ async fn a_token_that_is_expired_foreign_unsigned_or_unclear_is_refused_with_the
     );
     let branch = host.place.ask("PUT", "/segments/copy?from=shop1", &bearer("copies"), b"").await;
     branch.problem(403, "may not read");
-    host.sql("root", "copy", "SELECT 1").await.problem(404, "no segment");
+    host.sql("root", "copy", "SELECT 1").await.problem(404, "no database");
 
     // A token that was verified before still expires, and ends with its key.
     let (short, long) = (host.token(&json!({})), host.token(&json!({"exp": 9_000_000_000_u64})));
@@ -259,7 +259,7 @@ async fn a_forgotten_client_does_not_bring_a_deleted_database_back() {
                 answer.text()
             );
         }
-        host.sql("root", "shop1", "SELECT 1").await.problem(404, "no segment");
+        host.sql("root", "shop1", "SELECT 1").await.problem(404, "no database");
     }
     assert_eq!(host.sql(&host.token(&json!({})), "shop1", create).await.status, 200);
 }

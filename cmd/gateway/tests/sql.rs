@@ -42,8 +42,8 @@ async fn a_segment_begins_with_its_first_write_and_goes_with_its_delete() {
     assert_eq!(place.get("/values/").await.json()["values"], json!([]), "segments are no values");
     let deleted = place.ask("DELETE", "/segments/books", "", b"").await;
     assert_eq!(deleted.status, 204);
-    sql(&place, "books", "SELECT * FROM b").await.problem(404, "no segment");
-    place.ask("DELETE", "/segments/books", "", b"").await.problem(404, "no segment");
+    sql(&place, "books", "SELECT * FROM b").await.problem(404, "no database");
+    place.ask("DELETE", "/segments/books", "", b"").await.problem(404, "no database");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,6 +74,9 @@ async fn a_segment_is_provisioned_written_read_promoted_released_and_deleted() {
     );
     let none = place.ask_trough(READER, "POST", "/?segment=Crawl-7", "select 1 where 0").await;
     assert_eq!(none.text(), "[]");
+    let missing = place.ask_trough(READER, "POST", "/?segment=missing", "select 1").await;
+    let text = missing.text();
+    assert!(text.starts_with("500 Server Error: there is no segment of this id"), "{text}");
     let refused = place.ask_trough(READER, "POST", "/?segment=Crawl-7", insert).await;
     assert_eq!(refused.status, 500);
 

@@ -6,20 +6,20 @@ use crate::words::words;
 pub const COMMANDS: [(&str, &str); 20] = [
     (
         "CONNECT",
-        "CONNECT segment…            use these segments; quote an id that has spaces\n\
-                 CONNECT MATCHING regex      use all segments whose ids match",
+        "CONNECT database…           use these databases; quote an id that has spaces\n\
+                 CONNECT MATCHING regex      use all databases whose ids match",
     ),
     (
         "SELECT",
-        "SELECT …                    run on all connected segments; other SQL needs -w and one segment",
+        "SELECT …                    run on all connected databases; other SQL needs -w and one database",
     ),
     (
         "REDUCE",
-        "REDUCE SELECT … FROM results\n                            run the last query again, and reduce the rows of all segments",
+        "REDUCE SELECT … FROM results\n                            run the last query again, and reduce the rows of all databases",
     ),
     (
         "SHOW",
-        "SHOW TABLES\nSHOW CREATE TABLE [table]\nSHOW CREATE ALL [pattern]   tables, views, indexes and triggers\nSHOW CONNECTIONS\nSHOW SEGMENTS [MATCHING regex]\nSHOW SCHEMAS\nSHOW SCHEMA name",
+        "SHOW TABLES\nSHOW CREATE TABLE [table]\nSHOW CREATE ALL [pattern]   tables, views, indexes and triggers\nSHOW CONNECTIONS\nSHOW DATABASES [MATCHING regex]\nSHOW SCHEMAS\nSHOW SCHEMA name",
     ),
     (
         "FORMAT",
@@ -36,32 +36,32 @@ pub const COMMANDS: [(&str, &str); 20] = [
     (
         "EXPORT",
         "EXPORT file.csv|file.json   run the last query again, and save its rows\n\
-                EXPORT file                 save the connected segment as an SQLite file",
+                EXPORT file                 save the connected database as an SQLite file",
     ),
     (
         "REGISTER",
-        "REGISTER [SCHEMA] name file store a script that makes the tables of new segments",
+        "REGISTER [SCHEMA] name file store a script that makes the tables of new databases",
     ),
     (
         "PROMOTE",
-        "PROMOTE                     copy the connected segments to the object store, as SQLite files",
+        "PROMOTE                     copy the connected databases to the object store, as SQLite files",
     ),
-    ("RELEASE", "RELEASE [segment…]          end the write lock of Trough's ports"),
-    ("SHRED", "SHRED SEGMENT segment…      delete segments for good, with their history"),
+    ("RELEASE", "RELEASE [database…]         end the write lock of Trough's ports"),
+    ("SHRED", "SHRED DATABASE database…    delete databases for good, with their history"),
     (
         "HISTORY",
-        "HISTORY [count]             list the newest points and the marks of the connected segment",
+        "HISTORY [count]             list the newest points and the marks of the connected database",
     ),
     (
         "AT",
         "AT time                     read the past: -10m, 2026-11-21T17:00:00Z, or a mark\n\
          AT NOW                      read the present again",
     ),
-    ("MARK", "MARK name                   give the present content of the segment a name"),
-    ("BRANCH", "BRANCH segment [AT time]    copy the connected segment to a new one"),
+    ("MARK", "MARK name                   give the present content of the database a name"),
+    ("BRANCH", "BRANCH database [AT time]   copy the connected database to a new one"),
     (
         "RESTORE",
-        "RESTORE AT time             give the connected segment the content that it had then",
+        "RESTORE AT time             give the connected database the content that it had then",
     ),
     ("BEGIN", "BEGIN … COMMIT|ROLLBACK     gather statements, and send them as one transaction"),
     ("HELP", "HELP [command]"),
@@ -115,7 +115,7 @@ pub fn translated(command: &str) -> Result<String, String> {
         }
         (".dump" | ".backup" | ".save", _) => {
             return Err(format!(
-                "{name} is a command of sqlite3; EXPORT FILE saves the segment as an SQLite file, and GET /db/<id>/dump returns it as SQL"
+                "{name} is a command of sqlite3; EXPORT FILE saves the database as an SQLite file, and GET /db/<id>/dump returns it as SQL"
             ));
         }
         _ => {

@@ -39,7 +39,7 @@ pub fn decoded(bytes: Vec<u8>) -> io::Result<String> {
     let wrong = |why: String| Err(io::Error::new(io::ErrorKind::InvalidData, why));
     if bytes.starts_with(b"SQLite format 3\0") {
         return wrong(
-            "it is a database, not SQL; load it with sqlite3 FILE .dump | tako sql -w SEGMENT"
+            "it is a database, not SQL; load it with sqlite3 FILE .dump | tako sql -w DATABASE"
                 .into(),
         );
     }

@@ -89,7 +89,7 @@ pub(crate) enum Command {
     Schema(SchemaArgs),
     /// Check a configuration and show what it means
     Check(CheckArgs),
-    /// Move a running cluster to other nodes, buckets or quorums
+    /// Move a running cluster to other nodes, node groups or quorums
     Migrate(MigrateArgs),
     /// Add, remove and replace nodes; back up, restore and scrub a cluster
     Ctl(CtlArgs),

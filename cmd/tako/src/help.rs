@@ -77,6 +77,26 @@ mod tests {
     }
 
     #[test]
+    fn no_help_text_has_a_word_of_the_internals() {
+        // Keys such as `segment_history` and `.deployments` keep their names. "Whole", "turn" and "bucket" also have
+        // ordinary meanings, so only phrases with them are refused.
+        let words = "segment|deployment|refill|root|step|flush|tail|uncovered|vote|head";
+        let phrases = "is whole|its turn|(its|each|this|new) bucket|buckets";
+        let old =
+            regex::Regex::new(&format!(r"(?i)[^.\w]({words}|{phrases})(e?s)?\b")).expect("valid");
+        let check = |text: &str| assert_eq!(old.find(text).map(|it| it.as_str()), None, "{text}");
+        let mut program = Arguments::command();
+        program.build();
+        check(&program.render_long_help().to_string());
+        each_command(&program, &|_, command| {
+            check(&command.clone().render_long_help().to_string());
+        });
+        for (_, text) in tako_shell::COMMANDS {
+            check(text);
+        }
+    }
+
+    #[test]
     fn an_old_spelling_means_the_same_as_the_new_one() {
         for (command, old, new) in [
             ("ctl status", "--output=json", "--format=json"),
@@ -85,6 +105,9 @@ mod tests {
             ("schema apply m", "--segment=a", "--database=a"),
             ("ctl revert --at=-1h", "--segments=a", "--databases=a"),
             ("ctl restore --segment=a", "--snapshot=b", "--backup=b"),
+            ("ctl attach a:1:2", "--bucket=b", "--group=b"),
+            ("ctl attach a:1:2", "--new-bucket=b", "--new-group=b"),
+            ("ctl backup create", "--no-step", "--store-only"),
             ("ctl log", "--at=a:1", "--address=a:1"),
             ("proxy -c a:1", "--host=::1", "--listen=::1"),
             ("cluster", "--memcached=1", "--memcached-port=1"),

@@ -41,7 +41,7 @@ impl From<SegmentError> for UndoError {
             SegmentError::NotFound => {
                 return Self::new(
                     ErrorKind::NotFound,
-                    "there was no segment of this id at that time",
+                    "there was no database of this id at that time",
                 );
             }
             SegmentError::Invalid(_) => ErrorKind::Invalid,

@@ -86,7 +86,7 @@ async fn points_after(server: &dyn Server, id: &str, micros: u64) -> Result<Vec<
     while let Some(page) = Page::get(server, id, before.as_deref(), PAGE).await? {
         if !page.reaches(micros) {
             let text =
-                format!("the history of the segment {id} reaches back only to {}", page.earliest);
+                format!("the history of the database {id} reaches back only to {}", page.earliest);
             return Err(UndoError::new(ErrorKind::NotFound, text));
         }
         let count = all.len() + page.points.len();
@@ -143,7 +143,7 @@ async fn check_traces(server: &dyn Server, prefix: &str, at_micros: u64) -> Resu
     if answer.status() != StatusCode::GONE {
         return Ok(());
     }
-    let text = "the history of segments does not reach back to that time, because segment_history was shorter; \
+    let text = "the history of databases does not reach back to that time, because segment_history was shorter; \
                 tako ctl status shows its start, and tako ctl restore --database may reach further";
     Err(UndoError::new(ErrorKind::NotFound, text))
 }
@@ -254,7 +254,7 @@ impl Plan {
     ) -> Result<Self, UndoError> {
         let cluster = revert.history.document.and_then(Published::cluster_id);
         let Some(window) = revert.history.settings.segment_history_of(cluster) else {
-            let text = "this cluster keeps no history of segments; set segment_history: 1d for the future, and use \
+            let text = "this cluster keeps no history of databases; set segment_history: 1d for the future, and use \
                         tako ctl restore --database for the past";
             return Err(UndoError::new(ErrorKind::Invalid, text));
         };
@@ -262,7 +262,7 @@ impl Plan {
         let earliest = clock.now_micros().saturating_sub(window.as_micros() as u64);
         if start.at_micros < earliest {
             let text =
-                format!("the history of segments reaches back only to {}", format_time(earliest));
+                format!("the history of databases reaches back only to {}", format_time(earliest));
             return Err(UndoError::new(ErrorKind::NotFound, text));
         }
         if !selection.is_one {
@@ -304,7 +304,7 @@ impl Plan {
                     report.segments.add(action);
                     (revert.tell)(Event::Segment(action, &id));
                 }
-                Fate::Fails(why) => report.failed.push(format!("the segment {id}: {why}")),
+                Fate::Fails(why) => report.failed.push(format!("the database {id}: {why}")),
             }
             report.overtaken.extend(replaced.map(|micros| Overtaken { segment: id, micros }));
         }

@@ -201,7 +201,7 @@ impl Caller {
     fn read(&mut self, answer: Result<Response, RpcError>) -> Outcome<'_> {
         match answer {
             Ok(Response::Get { voting: false, .. }) => {
-                Outcome::Refused("RPC replica cannot vote yet".to_owned())
+                Outcome::Refused("RPC replica does not serve reads yet".to_owned())
             }
             Ok(Response::Get { record, .. }) => {
                 let now = self.nodes.clock.now_micros();

@@ -402,7 +402,7 @@ impl Keeper {
         let kept_bytes = state.kept.len() as u64 * self.file_bytes;
         if self.budget_bytes < state.used_bytes + kept_bytes + bytes {
             state.kept.extend(again);
-            let text = "`journal.disk` is used up; check that steps reach the object store";
+            let text = "`journal.disk` is used up; check that snapshots reach the object store";
             return Err(KeepError::Full(text.into()));
         }
         state.used_bytes += bytes;

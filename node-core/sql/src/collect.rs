@@ -119,7 +119,7 @@ impl Collector {
                 };
             }
         }
-        tracing::info!(segment = id.as_str(), part, "a part that nothing names is deleted");
+        tracing::info!(segment = id.as_str(), part, "pages that no database uses are deleted");
         // It may be left of a purged segment.
         ask_for_erasure(client, id).await?;
         // If this is an index, the scrub finds the parts that it names too, and each is judged alone.

@@ -198,7 +198,7 @@ impl Writers {
             sender
         });
         sender.try_send(waiter).map_err(|_| {
-            SegmentError::Unavailable("too many scripts wait for this segment; retry".into())
+            SegmentError::Unavailable("too many scripts wait for this database; retry".into())
         })
     }
 
@@ -273,7 +273,7 @@ impl Writers {
                 return;
             }
             if tries == 0 {
-                let text = "other nodes kept writing this segment; retry";
+                let text = "other nodes kept writing this database; retry";
                 return queue.fail_batch(&SegmentError::Unavailable(text.into()));
             }
             tries -= 1;

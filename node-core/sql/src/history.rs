@@ -79,7 +79,7 @@ impl<'a> Past<'a> {
         Box::pin(async move {
             match self.copy(id, Expected::Absent, Cause::Branch, source, at).await {
                 Err(SegmentError::Exists) => Err(SegmentError::Conflict(format!(
-                    "the segment {} exists, but a branch needs a new id; take another one, or delete it first",
+                    "the database {} exists, but a branch needs a new id; take another one, or delete it first",
                     id.as_str()
                 ))),
                 copied => copied,

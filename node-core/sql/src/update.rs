@@ -139,7 +139,7 @@ impl HeadUpdate<'_> {
                 turn = take_turn().await?;
             }
         }
-        Err(SegmentError::Unavailable("other writes of this segment kept winning; retry".into()))
+        Err(SegmentError::Unavailable("other writes of this database kept winning; retry".into()))
     }
 
     /// Returns `None` if the update must begin again.

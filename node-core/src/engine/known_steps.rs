@@ -34,7 +34,7 @@ pub(crate) fn timeline(step: StepNumber) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
     /// The store's newest step is an earlier one, or follows an earlier one.
-    #[error("the store's step {found} lacks writes of step {known}, which this node knows")]
+    #[error("the store's snapshot {found} lacks writes of snapshot {known}, which this node knows")]
     Lacks {
         /// The store's newest step; 0 for none.
         found: StepNumber,
@@ -42,10 +42,12 @@ pub enum Mismatch {
         known: StepNumber,
     },
     /// The store's newest step lacks a table.
-    #[error("the store lacks tables of its newest step, so only an earlier step is whole, or none")]
+    #[error(
+        "the store lacks tables of its newest snapshot, so only an earlier one is complete, or none"
+    )]
     Torn,
     /// The store has begun a later timeline.
-    #[error("the loss of the steps that this node knows was accepted")]
+    #[error("the loss of the snapshots that this node knows was accepted")]
     GivenUp,
 }
 

@@ -81,11 +81,12 @@ impl Healer {
         } else {
             self.distrust().await;
             let me = self.engine.node();
-            let text =
-                format!("the journal of {me} has lost entries; restart {me}, and it refills");
+            let text = format!(
+                "the journal of {me} has lost entries; restart {me}, and it recovers from the other replicas"
+            );
             self.engine.findings().damage("the journal", text);
             self.find(format!(
-                "{damage}; {lost} of its entries exist nowhere else: restart this node, it will refill"
+                "{damage}; {lost} of its entries exist nowhere else: restart this node, and it recovers from the other replicas"
             ));
         }
         self.cover_everything().await;
@@ -138,7 +139,7 @@ impl Healer {
             let first = self.snapshotter.first_in_line(p);
             let request = Request::ForceStep { partition: p };
             if let Err(error) = self.replica_client().call(&first, STEP_DEADLINE, request).await {
-                tracing::warn!(partition = p.0, "cannot force a snapshot step: {}", error.message);
+                tracing::warn!(partition = p.0, "cannot force a snapshot: {}", error.message);
             }
         }
     }

@@ -175,7 +175,7 @@ impl Healer {
                 Err(SnapshotError::Gone) => {
                     self.count(p, |report| report.unreadable += 1);
                     self.find(format!(
-                        "partition {p}: files of its newest step are missing in the store; only a \
+                        "partition {p}: files of its newest snapshot are missing in the store; only a \
                          backup can restore their records"
                     ));
                     return false;

@@ -164,7 +164,7 @@ impl Search<'_> {
         // A newer head may have deleted the missing parts during the search.
         let now = self.mender.newest(&self.newest.key()).await?;
         if is_content_changed && now.as_ref() != Some(&self.newest) {
-            return Err(RpcError::unavailable("its head has changed meanwhile"));
+            return Err(RpcError::unavailable("it has changed meanwhile"));
         }
         let now = now.as_ref().and_then(head_in).unwrap_or_default();
         if !is_content_changed && gaps.iter().any(|gap| past::is_kept(&now, gap)) {

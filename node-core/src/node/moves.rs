@@ -182,7 +182,7 @@ impl Node {
                 partition = p.0,
                 uncovered = engine.partition_status(*p).uncovered,
                 "the configuration no longer places this partition here; its records are kept \
-                 until a snapshot step covers them"
+                 until they are in a snapshot"
             );
         }
         *said = kept;

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The subject of the damage.
-pub(super) const SUBJECT: &str = "steps that the store lacks";
+pub(super) const SUBJECT: &str = "snapshots that the store lacks";
 /// The two ways out.
 pub(super) const CURE: &str = "Put the newest copy of the store back. If there is none, stop all nodes and start them \
      with --accept-loss: that gives up all writes to these partitions that the store lacks";
@@ -200,7 +200,7 @@ impl Node {
         .await;
         given_up.iter().for_each(|p| engine.drop_given_up(*p, upto));
         engine.findings().loss(format!(
-            "the object store had lost steps of {}, and --accept-loss gave up all writes to them that it lacked; {kept}",
+            "the object store had lost snapshots of {}, and --accept-loss gave up all writes to them that it lacked; {kept}",
             named(given_up)
         ));
     }

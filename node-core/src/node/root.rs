@@ -62,7 +62,7 @@ pub(super) async fn moved_to(
         tracing::warn!(
             kept = %kept.epoch,
             epoch = %offered.epoch,
-            "the data was restored to another root: this node now uses the configuration there"
+            "the data was restored to another store prefix: this node now uses the configuration there"
         );
         return Ok(Some((offered, store)));
     }

@@ -114,9 +114,13 @@ impl Node {
         let reason = found.lost.or_else(|| shown.as_ref().map(LostState::to_string));
         if let Some(reason) = reason {
             if reason == folder::NEW_FOLDER {
-                tracing::info!("{reason}: this node takes writes and votes when refilled");
+                tracing::info!(
+                    "{reason}: this node takes writes, and serves reads after it has recovered"
+                );
             } else {
-                tracing::warn!("lost state: {reason}; this node votes after it has recovered");
+                tracing::warn!(
+                    "lost state: {reason}; this node serves reads after it has recovered"
+                );
             }
             self.replica.set_state(NodeState::Recovering);
             let renew = found.renew || shown.is_some();

@@ -57,7 +57,8 @@ impl Node {
             given_up.retain(|_, mismatch| *mismatch == Mismatch::GivenUp);
             if !given_up.is_empty() {
                 let partitions = named(&given_up.into_keys().collect::<Vec<_>>());
-                let reason = format!("another node has accepted the loss of steps of {partitions}");
+                let reason =
+                    format!("another node has accepted the loss of snapshots of {partitions}");
                 return self.end_with(NodeError::Restart { reason });
             }
             if let Some(lacks) = self.describe_mismatches() {
@@ -191,7 +192,7 @@ impl Node {
             ));
             self.restart_history().await;
         } else {
-            tracing::error!("{missing}; steps store their writes again. {cause}");
+            tracing::error!("{missing}; new snapshots store their writes again. {cause}");
         }
         self.renew_folder(writer)
             .await

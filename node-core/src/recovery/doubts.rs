@@ -128,7 +128,10 @@ impl Doubts {
             return;
         }
         if let Some(open) = self.conclude(engine, doubt) {
-            tracing::info!(partition = open.p.0, "voting again, before all replicas have started");
+            tracing::info!(
+                partition = open.p.0,
+                "serving reads again, before all replicas have started"
+            );
             self.open.lock().push(open);
             self.opened.notify_one();
         }
@@ -145,8 +148,8 @@ impl Doubts {
                 engine.note_loss(doubt.p, Some(doubt.step));
                 if !self.is_reported.swap(true, Ordering::Relaxed) {
                     engine.findings().loss(format!(
-                        "possible_loss: {} has refilled although too few other replicas had intact data; \
-                         writes since the last flush or step may be missing",
+                        "possible_loss: {} has recovered although too few other replicas had intact data; \
+                         writes that had not reached the object store may be missing",
                         engine.node()
                     ));
                 }

@@ -174,7 +174,7 @@ async fn merge_log(
         Ok(Response::ForceStep { step }) if view.meta.step <= step => {
             engine.open_latest(p).await.map(drop).map_err(unreadable)
         }
-        Ok(_) => Err(format!("{first} has not opened the newest step yet")),
+        Ok(_) => Err(format!("{first} has not opened the newest snapshot yet")),
         Err(error) => Err(format!("the log is not merged yet: {}", error.message)),
     }
 }

@@ -142,7 +142,7 @@ impl Replica {
         }
         let done = partitions.iter().copied().filter(|p| self.engine.is_recovered(*p)).collect();
         if let Err(error) = self.identity.change(|identity| identity.refilled = done).await {
-            tracing::warn!("cannot save which partitions were refilled: {error}");
+            tracing::warn!("cannot save which partitions were recovered: {error}");
         }
     }
 

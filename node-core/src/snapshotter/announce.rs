@@ -60,7 +60,9 @@ impl Snapshotter {
         // itself.
         match self.replica_client.call(node, ANNOUNCE_DEADLINE, request).await {
             Ok(Response::Step { .. }) => {}
-            Ok(_) => tracing::warn!(partition, %node, "unexpected type of response to a step"),
+            Ok(_) => {
+                tracing::warn!(partition, %node, "unexpected type of response to the announcement of a snapshot")
+            }
             Err(error) => {
                 tracing::debug!(partition, %node, "step not announced: {}", error.message);
             }

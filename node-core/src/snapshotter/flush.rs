@@ -148,7 +148,7 @@ impl Snapshotter {
             self.snapshots.flush(&self.log.writer, number, now, object, &note).await
         };
         if let Err(error) = upload.await {
-            tracing::warn!("no flush, so steps follow: {error}");
+            tracing::warn!("a log upload failed, so snapshots are written instead: {error}");
             return Vec::new();
         }
         self.note_stored(&flushed, asked_micros);

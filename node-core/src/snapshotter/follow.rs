@@ -37,7 +37,7 @@ impl Snapshotter {
             }
             let opened = stream::iter(due).for_each_concurrent(AT_ONCE, |p| async move {
                 if let Err(error) = self.engine.open_latest(p).await {
-                    tracing::warn!(partition = p.0, "cannot open a later step: {error}");
+                    tracing::warn!(partition = p.0, "cannot open a later snapshot: {error}");
                 }
             });
             // A slow store must not delay the shutdown.

@@ -257,7 +257,8 @@ impl Snapshotter {
             }
             (after, incarnation) = (upto, folder);
         }
-        pulled.ok_or_else(|| RpcError::new(ErrorKind::Internal, "no tail"))
+        pulled
+            .ok_or_else(|| RpcError::new(ErrorKind::Internal, "the replica sent no recent writes"))
     }
 
     /// Fetches the newest records, as many as one step takes. The step does not cover the remaining

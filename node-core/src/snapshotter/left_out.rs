@@ -44,7 +44,7 @@ struct Waiting {
 }
 
 fn subject(p: PartitionId) -> String {
-    format!("records that steps of partition {p} leave out")
+    format!("records that snapshots of partition {p} leave out")
 }
 
 impl Snapshotter {
@@ -64,7 +64,7 @@ impl Snapshotter {
                 count => format!(" and {count} more"),
             };
             format!(
-                "steps of partition {p} leave out database {name}{more}, because parts are missing; \
+                "snapshots of partition {p} leave out database {name}{more}, because some of its pages are missing; \
                  start all its replicas, or else restore or delete the database"
             )
         });

@@ -228,7 +228,7 @@ impl Snapshotter {
         }
         let now = Instant::now();
         if let Err(error) = self.snapshots.begin_log(&self.log.writer).await {
-            tracing::warn!("no flush follows this step: {error}");
+            tracing::warn!("no log upload follows this snapshot: {error}");
             return false;
         }
         *self.log.begun.lock() = Some(now);

@@ -264,7 +264,7 @@ impl Snapshotter {
             Err(StepError::Stopping) => {}
             Err(error) => {
                 self.slot(p).timing.lock().on_failure(error.to_string());
-                tracing::warn!(partition = p.0, "no step: {error}");
+                tracing::warn!(partition = p.0, "cannot write a snapshot: {error}");
             }
         }
     }

@@ -51,7 +51,7 @@ impl StepSize {
         tracing::warn!(
             bytes,
             next,
-            "a snapshot step did not reach the store in time; the next ones are smaller"
+            "a snapshot did not reach the store in time; the next ones are smaller"
         );
     }
 

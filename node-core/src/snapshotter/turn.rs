@@ -255,7 +255,7 @@ impl Snapshotter {
         };
         let failures: Vec<_> = self.slots.lock().iter().filter_map(failure).collect();
         let (p, error) = failures.into_iter().filter(|(p, _)| self.may_step(*p)).min()?;
-        Some(format!("steps of partition {p} fail: {error}"))
+        Some(format!("snapshots of partition {p} fail: {error}"))
     }
 
     pub(super) fn newest_step_known(&self, p: PartitionId) -> u64 {

@@ -109,7 +109,7 @@ impl Backups {
             return Err(exists(name));
         }
         let Some(cluster) = self.store().cluster_id(None).await? else {
-            let what = "there is no cluster at this root: it has no object `cluster`";
+            let what = "there is no cluster at this store prefix: it has no object `cluster`";
             return Err(BackupError::NotFound(what.to_owned()));
         };
         // Counts without a document belong to an older backup of that name.

@@ -175,7 +175,8 @@ pub async fn partitions_log2_of(store: &Store) -> Result<Option<u32>, BackupErro
         0 | 1 => Ok(numbers.into_iter().next()),
         _ => {
             let shown: Vec<_> = numbers.iter().map(|k| (1u32 << k).to_string()).collect();
-            let what = format!("the root holds data of {} partitions", shown.join(" and of "));
+            let what =
+                format!("the store prefix holds data of {} partitions", shown.join(" and of "));
             Err(BackupError::Invalid(what))
         }
     }

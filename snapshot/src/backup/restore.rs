@@ -105,18 +105,18 @@ pub async fn restore(
         return Err(BackupError::Invalid(what));
     }
     if options.method == Method::Clone && !from.store().shares_bucket_with(&into) {
-        let what = "a clone refers to the tables of the old root, so both roots must be in one \
+        let what = "a clone refers to the tables of the old store prefix, so both prefixes must be in one \
                     bucket, and not in folders; use a copy instead";
         return Err(BackupError::Invalid(what.to_owned()));
     }
     if from.store().shares_bucket_with(&into)
         && (is_below(from.store(), &into) || is_below(&into, from.store()))
     {
-        let what = "one of the two roots is inside the other: choose a separate prefix";
+        let what = "one of the two store prefixes is inside the other: choose a separate one";
         return Err(BackupError::Invalid(what.to_owned()));
     }
     let Some(source) = from.store().cluster_id(None).await? else {
-        let what = "there is no cluster at the old root: it has no object `cluster`";
+        let what = "there is no cluster at the old store prefix: it has no object `cluster`";
         return Err(BackupError::NotFound(what.to_owned()));
     };
     let into = Backups::open(into, options.partitions_log2, clock, records).await?;
@@ -261,7 +261,7 @@ impl RestoreWork<'_> {
             format!("{} records with the digest {:032x}", count.records, count.digest)
         };
         Err(BackupError::Differs(format!(
-            "partition {group} of {}: the source has {}, the new root {}",
+            "partition {group} of {}: the source has {}, the new store prefix {}",
             1u32 << common,
             told(&read),
             told(&written)

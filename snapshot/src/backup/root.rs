@@ -34,10 +34,13 @@ pub(super) async fn begin(into: &Backups, cluster: ClusterId) -> Result<(), Back
     if let Some(found) = store.cluster_id(None).await? {
         if left.is_some_and(|left| left.cluster() == found) {
             store.delete(&marker).await?;
-            let what = format!("the restore of cluster {found:?} to this root is already done");
+            let what =
+                format!("the restore of cluster {found:?} to this store prefix is already done");
             return Err(BackupError::Exists(what));
         }
-        return Err(BackupError::Exists("there is a cluster at this root already".to_owned()));
+        return Err(BackupError::Exists(
+            "there is a cluster at this store prefix already".to_owned(),
+        ));
     }
     let own = Underway::new(cluster).encode();
     if left.is_some() {
@@ -47,7 +50,7 @@ pub(super) async fn begin(into: &Backups, cluster: ClusterId) -> Result<(), Back
         wipe(into).await?;
     }
     if let Some(path) = store.any_object(&marker).await? {
-        let what = format!("the new root is not empty: it holds {path}");
+        let what = format!("the new store prefix is not empty: it holds {path}");
         return Err(BackupError::Exists(what));
     }
     match store.create(&marker, own).await? {
@@ -112,5 +115,7 @@ async fn wipe(into: &Backups) -> Result<(), BackupError> {
 }
 
 fn another() -> BackupError {
-    BackupError::Exists("another restore or a node uses this root: choose another one".to_owned())
+    BackupError::Exists(
+        "another restore or a node uses this store prefix: choose another one".to_owned(),
+    )
 }

@@ -74,7 +74,7 @@ impl Backups {
     ) -> Result<BTreeMap<PartitionId, String>, BackupError> {
         let lost = stepped.into_iter().filter(|p| !found.contains_key(p));
         let lost: BTreeMap<_, _> =
-            lost.map(|p| (p, "all steps are missing below partitions/".to_owned())).collect();
+            lost.map(|p| (p, "all snapshots are missing below partitions/".to_owned())).collect();
         if lost.is_empty() || self.accepts_loss { Ok(lost) } else { Err(BackupError::Lost(lost)) }
     }
 
@@ -98,8 +98,8 @@ impl Backups {
                 return Ok(());
             }
             Err(BackupError::Invalid(format!(
-                "{} is an older copy of the store that the nodes use: it has step {found} of partition {p}, and they have \
-                 step {step}; name their store, or give --no-step for a backup of this copy",
+                "{} is an older copy of the store that the nodes use: it has snapshot {found} of partition {p}, and they have \
+                 snapshot {step}; name their store, or give --store-only for a backup of this copy",
                 self.store().url()
             )))
         };

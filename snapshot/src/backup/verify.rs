@@ -118,7 +118,7 @@ impl Backups {
         let step = reader.meta().step;
         reader.close().await;
         if step != held.step {
-            let what = format!("its checkpoint shows step {step}, not {}", held.step);
+            let what = format!("its checkpoint shows snapshot {step}, not {}", held.step);
             return Err(BackupError::Damaged { partition, what });
         }
         counted

@@ -117,7 +117,7 @@ impl Shared {
         let is_missing = writer.ends_with(WRITER_SUFFIX)
             && self.store.read(&self.begun_path(writer)).await?.is_none();
         Ok(is_missing.then(|| {
-            format!("{LOG}/{writer}/{BEGUN} is missing, so the flushes in that folder may be missing too")
+            format!("{LOG}/{writer}/{BEGUN} is missing, so the log uploads in that folder may be missing too")
         }))
     }
 }

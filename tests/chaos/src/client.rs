@@ -1,6 +1,6 @@
 //! Clients: they send requests to nodes and the proxy over HTTP, and record the answers.
 //!
-//! Invariant: a write is recorded as `Unknown`, unless docs/guides/http.md guarantees that nothing was stored.
+//! Invariant: a write is recorded as `Unknown`, unless docs/reference/http.md guarantees that nothing was stored.
 //! This covers a 503, a broken connection and a timeout.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -138,7 +138,7 @@ async fn change(
     });
 }
 
-/// Translates the answer to a conditional write, as docs/guides/http.md defines it.
+/// Translates the answer to a conditional write, as docs/reference/http.md defines it.
 fn changed(notes: &Notes, answer: &Answer) -> Outcome {
     match (answer.status, version(answer)) {
         (200 | 204, Some(version)) => Outcome::Applied { version },

@@ -32,7 +32,7 @@ with tempfile.TemporaryDirectory() as home:
     type_in(shell, "delete from novels\rwhere 0;\r", "0 rows changed", prompt)
     type_in(shell, "select headl\t from nov\t\r", "| " + "x" * 55 + "… |", prompt)
     type_in(shell, f"select * from ({NUMBERS} LIMIT 30)\r", "paged:| 30 |", prompt)
-    type_in(shell, f"select count(*) from ({NUMBERS})\r", "0 of 1 segment")
+    type_in(shell, f"select count(*) from ({NUMBERS})\r", "0 of 1 database")
     type_in(shell, "\x03", "error: interrupted", prompt)
     type_in(shell, "select 6 * 7\r", "| 42", prompt)
     type_in(shell, "connect other\r", "tako:other(rw)> ")

@@ -124,7 +124,7 @@ def install(site: Site) -> None:
     site.run(site.install_commands(VALUES).replace("--wait", "--wait --timeout 15m"))
     say("the chart is installed")
     said = site.run(manual(PAGE, "kubectl port-forward", {"sleep 2": "sleep 20"}))
-    expect("hello" in said and "whole: one node may be lost" in said, True, f"the first value in:\n{said}")
+    expect("hello" in said and "healthy: one node may be lost" in said, True, f"the first value in:\n{said}")
     curl = 'curl -sSf --cacert tls/ca.pem --oauth2-bearer "$(cat operator.token)" https://localhost:8080'
     site.run(f"{curl}/sql/shop -d 'CREATE TABLE t AS SELECT 42 AS n'")
     expect("run without" in site.run("kubectl logs tako-node-0"), False, "a warning that SQL is not confined")

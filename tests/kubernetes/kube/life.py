@@ -114,7 +114,7 @@ class Life:
     def install(self) -> None:
         self.site.run(self.site.install_commands(QUICK))
         said = self.site.run(manual(PAGE, "kubectl port-forward"))
-        expect("hello" in said and "whole: one node may be lost" in said, True, f"the first value in:\n{said}")
+        expect("hello" in said and "healthy: one node may be lost" in said, True, f"the first value in:\n{said}")
         expect({MACHINES[it["spec"]["nodeName"]] for it in self.pods("node")}, set("abc"), "the nodes' zones")
         expect([it["lag_seconds"] for it in self.status()["nodes"]], [0, 0, 0], "the nodes' lags")
         evict = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "tako-node-0"}}

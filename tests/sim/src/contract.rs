@@ -1,4 +1,4 @@
-//! The contract of `docs/guides/http.md` from a client's side: the form of a request, and the promise of
+//! The contract of `docs/reference/http.md` from a client's side: the form of a request, and the promise of
 //! each answer.
 //!
 //! Invariant: the client concludes nothing that the document does not say. An answer that the

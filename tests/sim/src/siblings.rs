@@ -1,7 +1,7 @@
 //! Clients of `/store/`. They add siblings, or replace the values that they have seen.
 //!
 //! A client keeps the context of its last answer, and the values that this context stands for.
-//! `docs/guides/http.md` defines each answer. The checker `siblings_are_kept` judges the recorded answers.
+//! `docs/reference/http.md` defines each answer. The checker `siblings_are_kept` judges the recorded answers.
 
 use std::{collections::BTreeMap, time::Duration};
 

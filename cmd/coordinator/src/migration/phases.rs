@@ -175,7 +175,7 @@ impl MigrationState<'_> {
             }
             Some((_, row)) if !row.holder => Some("has not opened its partitions"),
             Some((_, row)) if !row.recovered => Some("is recovering"),
-            Some((_, row)) if row.step < step => Some("has not opened the barrier's step"),
+            Some((_, row)) if row.step < step => Some("has not opened the move's snapshot"),
             Some(_) => None,
             None => Some("has not opened its partitions"),
         }
@@ -186,7 +186,7 @@ impl MigrationState<'_> {
     fn not_voting(&self, node: &NodeId, p: PartitionId) -> Option<&'static str> {
         let why = self.not_ready(node, p, StepNumber(0));
         why.or_else(|| match self.row(node, p) {
-            Some((_, row)) if !row.voting => Some("has not opened the barrier's step"),
+            Some((_, row)) if !row.voting => Some("has not opened the move's snapshot"),
             _ => None,
         })
     }

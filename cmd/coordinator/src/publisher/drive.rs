@@ -103,7 +103,7 @@ impl Publisher {
             Next::Hold => progress(Vec::new()),
             Next::Wait(reasons) => progress(reasons),
             Next::Steps(steps) => {
-                progress(vec![format!("a step of {} partitions", steps.len())]);
+                progress(vec![format!("new snapshots of {} partitions", steps.len())]);
                 let pace = if self.away.is_empty() { Pace::Gentle } else { Pace::Urgent };
                 // The next round asks again for steps that were not complete in time.
                 let _in_time = timeout(STEPS_MAX, self.nodes.steps_at(pace, document, steps)).await;

@@ -73,7 +73,7 @@ fn weight_for(current: &Published, node: &NodeId, claim: u32) -> Result<Option<f
         return Ok(None);
     } else if active.buckets.len() <= active.buckets_per_key {
         return Err(conflict(format!(
-            "every node must hold all {partitions} partitions; add a bucket first"
+            "every node must hold all {partitions} partitions; add a node group first"
         )));
     }
     let others =

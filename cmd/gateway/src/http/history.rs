@@ -1,5 +1,5 @@
 //! The options of `/segments/<id>` that use its past: `history`, `mark`, `restore` and `from`.
-//! docs/guides/history.md documents them.
+//! docs/reference/history.md documents them.
 
 use axum::{
     Json,
@@ -103,12 +103,12 @@ pub(super) async fn branch(
     let id = &id_of(gateway, head, SEGMENTS)?;
     if body.size_hint().exact() != Some(0) {
         return Err(Problem::invalid(
-            "a branch takes its content from the other segment; send no body",
+            "a branch takes its content from the other database; send no body",
         ));
     }
     let source = SegmentId::new(&Query::of(&head.uri).bytes("from")?.unwrap_or_default())?;
     allowed(head, Scope::Read, source.as_str()).map_err(|problem| {
-        problem.detail("the token may not read the segment that `from` names")
+        problem.detail("the token may not read the database that `from` names")
     })?;
     let at = moment_of(gateway, head, "at")?;
     // A branch is made only where there is no segment.

@@ -68,7 +68,7 @@ pub(super) async fn import(
     let room = gateway.budget().bytes() / if key.is_some() { 1 } else { 2 };
     if SQL_BYTES_MAX < import.sql_bytes || room < script_bytes {
         if key.is_some() {
-            let text = "the file is too long for an Idempotency-Key; send If-Match with the segment's ETag instead";
+            let text = "the file is too long for an Idempotency-Key; send If-Match with the database's ETag instead";
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too large").detail(text));
         }
         Box::pin(long::load(gateway, (id, usual.token), condition, import)).await?;

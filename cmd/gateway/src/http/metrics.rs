@@ -63,7 +63,7 @@ pub fn metrics(
     let budget = serving.replica_client().budget();
     out.gauge(
         "tako_work_memory_bytes",
-        "Memory that large requests, steps and compactions hold.",
+        "Memory that large requests, snapshots and compactions hold.",
         budget.used_bytes() as f64,
     );
     out.gauge(
@@ -74,7 +74,7 @@ pub fn metrics(
     let load = segments.load();
     let help = "Transactions that are open at this process.";
     out.gauge("tako_sql_open_transactions", help, load.open_transactions as f64);
-    let help = "Transactions and scripts that wait here for a database's turn to write.";
+    let help = "Transactions and scripts that wait here for a database's write lock.";
     out.gauge("tako_sql_waiters", help, load.waiters as f64);
     out.gauge("tako_sql_processes", "SQL processes, also idle ones.", load.processes as f64);
     if let Some(until) = certificates.and_then(Certificates::valid_until) {
@@ -113,7 +113,7 @@ fn write(serving: &QuorumClient, out: &mut Families) {
     out.gauge("tako_asleep", "1 while the cluster sleeps.", f64::from(u8::from(is_asleep)));
     out.counter(
         "tako_held_requests_total",
-        "Listings and requests for segments that waited for a sleeping cluster.",
+        "Listings and requests for databases that waited for a sleeping cluster.",
         own.held.load(Ordering::Relaxed),
     );
     out.gauge("tako_epoch", "Number of the configuration in force.", current.epoch.number as f64);
@@ -193,7 +193,7 @@ fn write(serving: &QuorumClient, out: &mut Families) {
         "Partitions that refuse requests, as they lack replicas.",
         health.refusing as f64,
     );
-    let help = "1 while the health is whole; GET /cluster names the troubles.";
+    let help = "1 while the cluster is healthy; GET /cluster names the troubles.";
     out.gauge("tako_whole", help, f64::from(u8::from(health.state() == "whole")));
     super::safety::metrics(serving, out);
     let spans = tracer().map(Tracer::counts).unwrap_or_default();
@@ -245,7 +245,7 @@ fn peers(membership: &Membership, nodes: &[(&NodeConfig, Option<Lag>)], out: &mu
             family.add(label("node", &node.id), lag.as_secs_f64());
         }
     }
-    let help = "Most steps that a node's view of a partition is behind the newest.";
+    let help = "Most snapshots by which a node lags behind the newest one of a partition.";
     let family = out.family("tako_peer_steps_behind", MetricKind::Gauge, help);
     for (node, lag) in nodes {
         if let Some(lag) = lag {
@@ -315,7 +315,7 @@ fn node(local: &Replica, out: &mut Families) {
     out.gauge("tako_partitions", "Partitions of this node.", held.len() as f64);
     out.gauge(
         "tako_uncovered_records",
-        "Records that no step has brought into the object store yet.",
+        "Records that are not yet in a snapshot in the object store.",
         sum(|it| it.uncovered as u64),
     );
     out.gauge("tako_uncovered_bytes", "Their bytes.", sum(|it| it.uncovered_bytes));
@@ -390,7 +390,7 @@ fn steps(snapshotter: &Snapshotter, out: &mut Families) {
     let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     out.gauge(
         "tako_snapshot_age_seconds",
-        "Longest that records of a partition have waited for a flush or a step.",
+        "Longest that records of a partition have waited to be written to the object store.",
         snapshotter.longest_wait().as_secs_f64(),
     );
     let stored = snapshotter.stored();
@@ -405,14 +405,18 @@ fn steps(snapshotter: &Snapshotter, out: &mut Families) {
         stored.bytes as f64,
     );
     let steps = snapshotter.metrics();
-    out.counter("tako_steps_total", "Steps committed by this node.", load(&steps.steps));
+    out.counter("tako_steps_total", "Snapshots written by this node.", load(&steps.steps));
     out.counter(
         "tako_flushes_total",
         "Objects that this node wrote to the log.",
         load(&steps.flushes),
     );
-    out.counter("tako_steps_failed_total", "Steps that failed.", load(&steps.failures));
-    out.counter("tako_step_records_total", "Records written by steps.", load(&steps.records));
+    out.counter(
+        "tako_steps_failed_total",
+        "Snapshots that could not be written.",
+        load(&steps.failures),
+    );
+    out.counter("tako_step_records_total", "Records written to snapshots.", load(&steps.records));
     out.counter(
         "tako_purged_records_total",
         "Tombstones and expired records purged.",

@@ -1,4 +1,4 @@
-//! HTTP routes and their handlers. `routes/table.rs` lists them, and docs/guides/http.md documents them for users.
+//! HTTP routes and their handlers. `routes/table.rs` lists them, and docs/reference/http.md documents them for users.
 
 mod access;
 mod backups;

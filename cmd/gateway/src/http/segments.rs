@@ -1,5 +1,5 @@
 //! `/segments/<id>` handles whole segments, and `/schemas/<id>` the scripts that make new ones.
-//! docs/guides/sql.md documents both.
+//! docs/reference/sql.md documents both.
 //!
 //! This module reads clients' requests and writes the answers. `tako-segments` does the rest.
 
@@ -79,7 +79,7 @@ pub(super) fn check_prefix(head: &Parts, prefix: &str) -> Result<(), Problem> {
     }
     allowed(head, Scope::Read, prefix).map_err(|problem| {
         problem
-            .detail("the token is for other segments; select those with its prefix, as in ^PREFIX")
+            .detail("the token is for other databases; select those with its prefix, as in ^PREFIX")
     })
 }
 
@@ -146,7 +146,7 @@ pub(super) async fn upload(
 ) -> Result<Response, Problem> {
     let id = id_of(gateway, head, SEGMENTS)?;
     let condition = segment_condition(head)?.unwrap_or(Condition::NoneOf(Vec::new()));
-    let whose = "the longest segment";
+    let whose = "the longest database";
     let is_short = announced_length(&head.headers).is_some_and(|it| it <= UPLOAD_IN_MEMORY as u64);
     // A short body keeps its share of the memory budget until it is stored.
     let mut body_held = None;

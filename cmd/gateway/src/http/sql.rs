@@ -1,4 +1,4 @@
-//! `/sql/<id>` runs scripts on a segment, and `/sql/` runs a query on many. docs/guides/sql.md documents both.
+//! `/sql/<id>` runs scripts on a segment, and `/sql/` runs a query on many. docs/reference/sql.md documents both.
 //!
 //! This module reads clients' requests and writes the answers. `tako-segments` does the rest.
 
@@ -85,7 +85,7 @@ async fn run_on_one(
 ) -> Result<Answer, Problem> {
     if query.selects() || query.reduce.is_some() {
         return Err(Problem::invalid(
-            "match, prefix, segments and reduce are for many segments; send them to /sql/",
+            "match, prefix, segments and reduce are for many databases; send them to /sql/",
         ));
     }
     let script = Script { key: idempotency_key(&head.headers)?, ..query.script(head)? };
@@ -93,7 +93,7 @@ async fn run_on_one(
     let condition = if head.method == Method::POST { segment_condition(head)? } else { None };
     if condition.is_some() && query.schema.is_some() {
         return Err(Problem::invalid(
-            "schema would create the segment before the condition is checked; leave one of them out",
+            "schema would create the database before the condition is checked; leave one of them out",
         ));
     }
     let may_write = may_use(head, Scope::Write, id.as_str());
@@ -119,7 +119,7 @@ async fn run_on_many(
 ) -> Result<Answer, Problem> {
     if !query.selects() {
         return Err(Problem::invalid(
-            "the id of the segment is empty; add one, or select many with ?match=REGEX",
+            "the id of the database is empty; add one, or select many with ?match=REGEX",
         ));
     }
     let script = query.script(head)?;

@@ -9,9 +9,9 @@ active_deployment: local
 deployments:
     local:
         hash:
-            buckets_per_key: 1          # number of buckets that store each key
+            buckets_per_key: 1          # number of node groups that store each key
         buckets:
-            b1:                         # the nodes of a bucket mirror each other
+            b1:                         # a node group: its nodes mirror each other
                 n1: [localhost, 17411, 17421]       # host, HTTP port, RPC port
                 n2: [localhost, 17412, 17422]
                 n3: [localhost, 17413, 17423]

@@ -90,7 +90,7 @@ fn mib(bytes: u64) -> String {
 fn shares(config: &Config, memory: u64) -> String {
     let budgets = MemoryBudgets::new(&config.cluster, memory);
     let shares = [
-        (budgets.work, "work: bodies, answers, steps, compactions"),
+        (budgets.work, "work: bodies, answers, snapshots, compactions"),
         (budgets.records, "cache of records"),
         (budgets.blocks, "cache of blocks"),
         (budgets.metadata, "filters and indexes of snapshots"),

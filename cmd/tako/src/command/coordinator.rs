@@ -28,7 +28,7 @@ The coordinator watches the file. It checks, numbers and publishes each change w
 refuses a change that is not allowed while the cluster runs: the old configuration stays in force, and
 the log and GET /status show the reason.
 
-Other nodes or buckets need a deployment of their own. Name it in target_deployment: then writes go
+Other nodes or node groups need a layout of their own. Name it in target_deployment: then writes go
 there too. Name it in active_deployment afterwards: then the cluster moves there.
 
 tako migrate and tako ctl send such files over HTTP. With --tls, every holder of a certificate of the

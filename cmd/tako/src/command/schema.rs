@@ -42,14 +42,14 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 const AFTER_HELP: &str = "\
 Examples:
   tako schema apply --prefix shop/ migrations
-  tako schema apply --database shop/43 migrations     create one segment, or bring it up to date
+  tako schema apply --database shop/43 migrations     create one database, or bring it up to date
 
 FOLDER has scripts such as 001_books.sql, or folders such as 20261121_books/migration.sql. The files of
 dbmate, Diesel, Drizzle, Flyway, golang-migrate, goose, Prisma and sql-migrate work; their parts that undo
-never run. Each script runs as one transaction, with foreign keys checked at its end. One segment goes
+never run. Each script runs as one transaction, with foreign keys checked at its end. One database goes
 first. Without --keep-going, the run stops if that one fails, or after ten failures. Repeat it to continue.
 
-Exit codes: 1 some segments have failed; 2 a script is refused.";
+Exit codes: 1 some databases have failed; 2 a script is refused.";
 
 /// Arguments of `tako schema`.
 #[derive(Debug, Args)]
@@ -61,7 +61,7 @@ pub(crate) struct SchemaArgs {
 
 #[derive(Debug, Subcommand)]
 enum SchemaCommand {
-    /// Run the scripts that segments lack, in the order of their numbers
+    /// Run the scripts that databases lack, in the order of their numbers
     #[command(after_help = AFTER_HELP)]
     Apply(ApplyArgs),
 }
@@ -71,19 +71,19 @@ struct ApplyArgs {
     /// The folder of the scripts
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
-    /// Work on all segments whose ids begin with this
+    /// Work on all databases whose ids begin with this
     #[arg(long, value_name = "PREFIX", required_unless_present = "segment")]
     prefix: Option<String>,
     /// Work on this database, and create it if it is missing
     #[arg(long = "database", alias = "segment", value_name = "ID", conflicts_with = "prefix")]
     segment: Option<String>,
-    /// Number of segments to work on at once
+    /// Number of databases to work on at once
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
-    /// Try all segments, however many fail
+    /// Try all databases, however many fail
     #[arg(long)]
     keep_going: bool,
-    /// Only count the segments that lack scripts
+    /// Only count the databases that lack scripts
     #[arg(long)]
     dry_run: bool,
     /// HTTP address of a node or proxy
@@ -156,7 +156,7 @@ impl Run<'_> {
         if found.is_empty() {
             return Err(Failure::new(
                 ErrorKind::NotFound,
-                "no segment has this prefix; --database ID creates one",
+                "no database has this prefix; --database ID creates one",
             ));
         }
         let mut behind = Vec::new();
@@ -211,7 +211,7 @@ impl Run<'_> {
                 done += 1;
                 if PROGRESS_EVERY <= told.elapsed() {
                     told = Instant::now();
-                    eprintln!("{done} of {all} segments, {} failed", self.failed.len());
+                    eprintln!("{done} of {all} databases, {} failed", self.failed.len());
                 }
             }
         }
@@ -227,7 +227,7 @@ impl Run<'_> {
         } else {
             let shown = if self.args.keep_going { usize::MAX } else { 2 * FAILURES_MAX };
             for (id, error) in failed.iter().take(shown) {
-                eprintln!("{}", printable(&format!("segment {id}: {error}")));
+                eprintln!("{}", printable(&format!("database {id}: {error}")));
             }
             if 0 < *behind && self.must_stop() {
                 eprintln!(
@@ -236,7 +236,7 @@ impl Run<'_> {
             }
             let failed = failed.len();
             print(&format!(
-                "segments at {newest}: {current} ({migrated} by this run); behind: {behind}; failed: {failed}"
+                "databases at {newest}: {current} ({migrated} by this run); behind: {behind}; failed: {failed}"
             ))?;
         }
         Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -151,7 +151,7 @@ fn a_store_without_its_log_is_restored_and_backed_up_only_with_a_report() {
     assert!(cluster.stop().success());
     std::fs::remove_dir_all(folder.join("log")).expect("a log");
     let restore = ["restore", "--store", &store, "--to", &to];
-    for words in [&restore[..], &["backup", "create", "down", "--no-step", "--store", &store]] {
+    for words in [&restore[..], &["backup", "create", "down", "--store-only", "--store", &store]] {
         let done = tako(&[&["ctl"], words].concat());
         assert_eq!(done.status.code(), Some(7), "{done:?}");
         assert!(String::from_utf8_lossy(&done.stderr).contains("begun is missing"), "{done:?}");

@@ -43,7 +43,7 @@ fn the_shell_reads_the_past_branches_and_undoes_a_mistake() {
         messages.split("; ").nth(1).and_then(|it| it.split(" undoes").next()).expect(&messages);
     assert_eq!((rows, shell(&cluster, "shop", &[undo, read]).0), ("at 1 ".into(), "at 0 ".into()));
     assert!(
-        shell(&cluster, "shop", &["SHRED SEGMENT shop", "RESTORE AT good"]).1.contains("no mark")
+        shell(&cluster, "shop", &["SHRED DATABASE shop", "RESTORE AT good"]).1.contains("no mark")
     );
 }
 

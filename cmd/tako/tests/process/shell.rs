@@ -40,7 +40,7 @@ fn the_commands_of_troughs_shell_and_the_new_ones_run_from_standard_input() {
     )
     .expect("written");
     let session = [
-        ("help shred", "SHRED SEGMENT"),
+        ("help shred", "SHRED DATABASE"),
         ("REGISTER SCHEMA Crawl schema.sql", "registered Crawl"),
         ("show schemas", "| Crawl   |"),
         ("show schema Crawl", "url UNIQUE"),
@@ -59,9 +59,9 @@ fn the_commands_of_troughs_shell_and_the_new_ones_run_from_standard_input() {
         ("show tables", "| pages |"),
         ("show create table PAGES", "CREATE TABLE pages"),
         ("export copy.db\nshow segments", "| Crawl 2 |\n| Crawl-1 |"),
-        ("show segments matching -\\d", "+\n| Crawl-1 |\n+"),
+        ("show databases matching -\\d", "+\n| Crawl-1 |\n+"),
         ("connect matching ^Crawl\nshow connections", "| Crawl 2 |\n| Crawl-1 |"),
-        ("select status from pages", "3 rows from 2 segments"),
+        ("select status from pages", "3 rows from 2 databases"),
         ("reduce select sum(status) as sum from results\nexport sum.csv", "| 604 |"),
         ("promote", "Crawl-1.sqlite"),
         ("release", "released Crawl-1"),
@@ -87,7 +87,7 @@ fn the_commands_of_troughs_shell_and_the_new_ones_run_from_standard_input() {
         (&["-w", "Crawl-1"], "begin\ndelete from pages", 2, "COMMIT is missing"),
         (&["-w", "Crawl-1"], "select wrong\ndelete from pages", 2, "no such column"),
         (&["-w", "Crawl-1"], "savepoint a; delete from pages;", 2, "needs BEGIN"),
-        (&["Crawl-1", "gone"], "select 1", 1, "segment gone: there is no segment"),
+        (&["Crawl-1", "gone"], "select 1", 1, "database gone: there is no database"),
     ] {
         let (found, said) = run(arguments, input);
         assert!(found == Some(code) && said.contains(says), "{input}: {found:?} {said}");

@@ -89,7 +89,7 @@ impl Health {
             .collect()
     }
 
-    /// The state in one line, for people.
+    /// The state in one line, for people. It begins with [`Self::state`], which `tako ctl status` relies on.
     #[must_use]
     pub fn text(&self) -> String {
         let troubles = self.troubles();

@@ -9,25 +9,26 @@ use tako_types::ErrorKind;
 
 /// The error of a script that has waited too long for an open transaction. Earlier releases could not read a variant of its own.
 pub(crate) const KEPT_BY_TRANSACTION: &str =
-    "a VACUUM or an open transaction keeps this segment from other writes; retry";
+    "a VACUUM or an open transaction keeps this database from other writes; retry";
 
 /// The reason why a request failed. Only [`Self::Unknown`] leaves open if it changed the segment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SegmentError {
     /// There is no such segment.
-    #[error("there is no segment of this id; it begins with the first script that writes")]
+    #[error("there is no database of this id; it begins with the first script that writes")]
     NotFound,
     /// The condition of a request does not hold.
-    #[error("the condition does not hold for the segment as it is now")]
+    #[error("the condition does not hold for the database as it is now")]
     Exists,
     /// The script failed.
     #[error(transparent)]
     Script(ScriptError),
     /// A query on many segments has nothing to reduce.
-    #[error("no segment matches, so there are no rows to reduce")]
+    #[error("no database matches, so there are no rows to reduce")]
     NoMatch,
     /// A query on many segments failed because of this one.
+    // Released shells recognise this error by its first word.
     #[error("segment {0}: {1}")]
     In(String, Box<SegmentError>),
     /// The request is invalid.
@@ -38,24 +39,24 @@ pub enum SegmentError {
     Unavailable(String),
     /// The configuration forbids writes of this segment.
     #[error(
-        "this segment may only be read, because its id matches files.cold in the configuration"
+        "this database may only be read, because its id matches files.cold in the configuration"
     )]
     Cold,
     /// The file that backs the segment was replaced while it was read. Nothing was changed.
-    #[error("the segment's file was replaced meanwhile; retry")]
+    #[error("the database's file was replaced meanwhile; retry")]
     FileReplaced,
     /// A file and its segment both have data that the other lacks.
     #[error("{0}")]
     Conflict(String),
     /// There is no such segment, and the script must not make one.
-    #[error("there is no segment of this id, and this request may not create one")]
+    #[error("there is no database of this id, and this request may not create one")]
     NotCreated,
     /// The segment did not exist at the time that was asked for.
-    #[error("there was no segment of this id at that time; ?history lists the times")]
+    #[error("there was no database of this id at that time; ?history lists the times")]
     NotThen,
     /// The segment has no mark of this name.
     #[error(
-        "the segment has no mark `{0}`; ?history lists its marks, and a time is written as -10m or 2026-11-21T17:00:00Z"
+        "the database has no mark `{0}`; ?history lists its marks, and a time is written as -10m or 2026-11-21T17:00:00Z"
     )]
     NoMark(String),
     /// The history does not reach back to the time that was asked for.

@@ -21,7 +21,7 @@ impl SegmentId {
     pub fn new(bytes: &[u8]) -> Result<Self, SegmentError> {
         let refused = |text: String| Err(SegmentError::Invalid(text));
         if bytes.is_empty() {
-            return refused("the id of the segment is empty".into());
+            return refused("the id of the database is empty".into());
         }
         if SEGMENT_ID_BYTES_MAX < bytes.len() {
             let length = bytes.len();
@@ -31,8 +31,8 @@ impl SegmentId {
         }
         let text = match std::str::from_utf8(bytes) {
             Ok(text) if !text.contains(char::is_control) => text.to_owned(),
-            Ok(_) => return refused("the id of a segment has no control characters".into()),
-            Err(_) => return refused("the id of a segment is text in UTF-8".into()),
+            Ok(_) => return refused("the id of a database has no control characters".into()),
+            Err(_) => return refused("the id of a database is text in UTF-8".into()),
         };
         let key = StoredKey::new(NAMESPACE_SEGMENTS, bytes)
             .map_err(|error| SegmentError::Invalid(error.to_string()))?;

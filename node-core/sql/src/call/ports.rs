@@ -45,7 +45,7 @@ impl FileReader for FilesAnywhere {
             if LocalNode::of(client.replica_client()).is_some() {
                 return RangeRead { heads: &self.0, client, wanted: &wanted }.run().await;
             }
-            let mut failure = SegmentError::Unavailable("no node serves this segment now".into());
+            let mut failure = SegmentError::Unavailable("no node serves this database now".into());
             for node in client.changers_of(&SegmentId::new(wanted.segment.as_bytes())?.key()) {
                 let task = Task::File(FileTask::Read(wanted.clone()).into());
                 match send_task(client, &node, task).await {

@@ -96,7 +96,7 @@ impl Router {
         let replica_client = client.replica_client();
         let key = id.key();
         let partition = key.partition(replica_client.config.current().partitions_log2());
-        let mut last = SegmentError::Unavailable("no node serves this segment now".into());
+        let mut last = SegmentError::Unavailable("no node serves this database now".into());
         for node in candidates(client, &key) {
             if replica_client.is_local(&node) && self.runs_sql() {
                 return self.run_here(client, id, call, &body).await;

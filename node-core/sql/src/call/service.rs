@@ -50,7 +50,7 @@ impl Router {
         match &self.engine.resources.pool {
             Some(_) if is_check => {
                 let image = self.engine.resources.images.open(client, id, &head()?).await?;
-                let missing = || SegmentError::Unavailable("its parts are missing".into());
+                let missing = || SegmentError::Unavailable("some of its pages are missing".into());
                 let converted = match self.engine.check_upload(&image.ok_or_else(missing)?).await? {
                     Some(_) if !may_convert => {
                         let text = "the file has a vector index of libSQL; upgrade this proxy or client first";

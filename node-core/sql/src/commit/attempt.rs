@@ -315,9 +315,9 @@ impl<'a> Attempt<'a> {
                     settled.map_or(Attempted::Again, |version| Attempted::Done(Some(version)))
                 );
             }
-            Ok(ChangeOutcome::Cannot(_)) => {
-                Err(SegmentError::Unavailable("the segment's head exceeds value_bytes_max".into()))
-            }
+            Ok(ChangeOutcome::Cannot(_)) => Err(SegmentError::Unavailable(
+                "the database's main record exceeds value_bytes_max".into(),
+            )),
             Err(error) => Err(error),
         };
         let new = written.as_ref().ok().copied().flatten();

@@ -225,7 +225,7 @@ impl Tidier<'_> {
                 upkeep.merge_after = Some(Instant::now() + MERGE_PAUSE);
                 return tracing::warn!(
                     segment = self.id.as_str(),
-                    "cannot merge the segment's pages; a later commit tries again: {error}"
+                    "cannot merge the database's pages; a later commit tries again: {error}"
                 );
             }
         };

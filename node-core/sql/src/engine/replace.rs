@@ -72,7 +72,7 @@ impl Engine {
     ) -> Result<SegmentHead, SegmentError> {
         self.resources.check_warm(client, id)?;
         if SEGMENT_BYTES_MAX < file.bytes() {
-            let text = format!("a segment has at most {SEGMENT_BYTES_MAX} bytes");
+            let text = format!("a database has at most {SEGMENT_BYTES_MAX} bytes");
             return Err(ScriptError::TooLarge(text).into());
         }
         let image = image_of(file).await?;

@@ -88,7 +88,8 @@ impl Engine {
                 replaced => return replaced,
             }
         }
-        let text = "the segment was replaced, deleted, or written by another node meanwhile; retry";
+        let text =
+            "the database was replaced, deleted, or written by another node meanwhile; retry";
         Err(SegmentError::Unavailable(text.into()))
     }
 }

@@ -60,7 +60,7 @@ impl Header {
         }
         if SEGMENT_BYTES_MAX < bytes {
             return Err(format!(
-                "the file has {bytes} bytes; a segment has at most {SEGMENT_BYTES_MAX}"
+                "the file has {bytes} bytes; a database has at most {SEGMENT_BYTES_MAX}"
             ));
         }
         let page_bytes = page_bytes_of(start, bytes)? as u32;

@@ -39,7 +39,7 @@ impl BucketFiles<'_> {
                 continue;
             }
             if let Err(error) = self.promote_changed(&mut clean).await {
-                tracing::warn!("not all changed segments were promoted: {error}");
+                tracing::warn!("not all changed databases were promoted: {error}");
             }
         }
     }

@@ -56,7 +56,7 @@ impl BucketFiles<'_> {
         };
         let had_file = delete_promoted(self.client, id).await.map_err(|error| {
             SegmentError::Unknown(format!(
-                "the segment is gone, but a promoted file may be left ({error}); repeat the purge"
+                "the database is gone, but a promoted file may be left ({error}); repeat the purge"
             ))
         })?;
         let of_file =

@@ -90,7 +90,7 @@ impl RangeRead<'_> {
             return Ok(SegmentError::FileReplaced);
         }
         let why = match store.file_entry(&self.wanted.path).await? {
-            None => "the file is gone; put it back, or delete the segment".to_owned(),
+            None => "the file is gone; put it back, or delete the database".to_owned(),
             Some(entry) => {
                 let judge = Judge {
                     files,

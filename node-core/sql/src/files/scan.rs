@@ -193,7 +193,7 @@ fn log(ScanReport { counts, error, .. }: &ScanReport, last: Option<&ScanReport>)
             "some files have problems; tako ctl files names them"
         );
     } else if 0 < new + replaced {
-        tracing::info!(files, new, replaced, "files became segments");
+        tracing::info!(files, new, replaced, "files became databases");
     }
 }
 
@@ -325,18 +325,18 @@ impl Scan<'_> {
             Verdict::Refused(why) | Verdict::InUse(why) => (ProblemKind::Refused, why),
             Verdict::Elsewhere(other) => (
                 ProblemKind::Duplicate,
-                format!("the segment {name} has the file {other}; rename or delete one of them"),
+                format!("the database {name} has the file {other}; rename or delete one of them"),
             ),
             Verdict::Conflict => (
                 ProblemKind::Conflict,
                 format!(
-                    "the segment {name} has writes that this file lacks; {take} drops them, deleting the file keeps them"
+                    "the database {name} has writes that this file lacks; {take} drops them, deleting the file keeps them"
                 ),
             ),
             Verdict::Deleted => (
                 ProblemKind::Deleted,
                 format!(
-                    "the segment {name} was deleted, and this file is not known to have a newer content; {take} brings it back"
+                    "the database {name} was deleted, and this file is not known to have a newer content; {take} brings it back"
                 ),
             ),
         };
@@ -367,7 +367,7 @@ impl Scan<'_> {
             // A file that is there was reported as refused.
             if !self.memory.paths.contains(&hash(&path)) {
                 let text = format!(
-                    "the segment {} has no other data; put the file back, or delete the segment",
+                    "the database {} has no other data; put the file back, or delete the database",
                     id.as_str()
                 );
                 self.report.add(&path, ProblemKind::Missing, text);

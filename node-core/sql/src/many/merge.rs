@@ -171,7 +171,7 @@ impl<'a> Merger<'a> {
             Some(columns) if *columns == names => {}
             Some(columns) if format != Some(Format::Lines) => {
                 return Err(ScriptError::Sql(format!(
-                    "it has the columns {names:?}, but other segments have {columns:?}; name the columns in sql"
+                    "it has the columns {names:?}, but other databases have {columns:?}; name the columns in sql"
                 )));
             }
             _ => {

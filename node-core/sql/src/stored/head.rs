@@ -22,8 +22,9 @@ impl StoredHead {
         else {
             return Ok(Self::none());
         };
-        let head = SegmentHead::decode(&record.value())
-            .map_err(|error| ScriptError::Damaged(format!("its head cannot be read: {error}")))?;
+        let head = SegmentHead::decode(&record.value()).map_err(|error| {
+            ScriptError::Damaged(format!("its main record cannot be read: {error}"))
+        })?;
         Ok(Self { version: Some(record.version()), head })
     }
 

@@ -55,7 +55,7 @@ pub(crate) async fn read_index(
 }
 
 fn damaged(error: &impl std::fmt::Display) -> SegmentError {
-    ScriptError::Damaged(format!("a part cannot be read: {error}")).into()
+    ScriptError::Damaged(format!("some of its pages cannot be read: {error}")).into()
 }
 
 async fn read_value(client: &QuorumClient, key: StoredKey) -> Result<Option<Bytes>, SegmentError> {

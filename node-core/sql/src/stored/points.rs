@@ -151,7 +151,7 @@ pub(crate) fn mark(
     history.marks.retain(|(other, time)| other != name && earliest <= *time);
     if MARKS_MAX <= history.marks.len() {
         return Err(SegmentError::Conflict(format!(
-            "a segment has at most {MARKS_MAX} marks; use one of their names again, or wait until one expires"
+            "a database has at most {MARKS_MAX} marks; use one of their names again, or wait until one expires"
         )));
     }
     history.marks.push((name.to_owned(), micros));

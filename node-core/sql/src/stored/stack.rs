@@ -227,5 +227,5 @@ impl Stack {
 
 /// The error for a part that is gone, because a newer head dropped it.
 pub(super) fn replaced() -> SegmentError {
-    SegmentError::Unavailable("the segment was changed meanwhile; retry".into())
+    SegmentError::Unavailable("the database was changed meanwhile; retry".into())
 }

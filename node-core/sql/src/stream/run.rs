@@ -89,7 +89,7 @@ impl<'a> Run<'a> {
         match self.all_steps().await {
             Ok(()) => Ok((self.results, self.connection, self.transaction)),
             Err(error) if self.has_committed && error.code != ErrorCode::OutcomeUnknown => {
-                Err(StreamError::unknown(&format!("a step failed after a commit: {error}")))
+                Err(StreamError::unknown(&format!("a statement failed after a commit: {error}")))
             }
             Err(error) => Err(error),
         }

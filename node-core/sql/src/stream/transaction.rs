@@ -188,7 +188,7 @@ impl Transaction {
             (Some(session), Some(turn)) => {
                 turn.commit(session, ran).await.map(|()| After::Committed)
             }
-            _ => Err(StreamError::lost("it has written without its turn")),
+            _ => Err(StreamError::lost("it has written without the write lock")),
         }
     }
 

@@ -10,7 +10,7 @@ const AS_MIGRATION: &str = "accepted only as a migration (a target_deployment)";
 
 fn refused(path: impl Into<String>, what: &str) -> ConfigError {
     ConfigError::new(path, format!("{what}: {AS_MIGRATION}"))
-        .remedy("put the old value back, or add a new deployment as target_deployment")
+        .remedy("put the old value back, or add a new layout as target_deployment")
 }
 
 /// Checks that `new` may replace `old` directly.
@@ -56,7 +56,7 @@ fn deployment(old: &Deployment, new: &Deployment) -> Result<(), ConfigError> {
     }
     for bucket in &new.buckets {
         let Some(before) = old.bucket(&bucket.name) else {
-            return Err(refused(format!("{path}.buckets.{}", bucket.name), "the bucket is new"));
+            return Err(refused(format!("{path}.buckets.{}", bucket.name), "the group is new"));
         };
         if before.weight != bucket.weight {
             let what = format!("{} became {}", before.weight, bucket.weight);
@@ -65,7 +65,7 @@ fn deployment(old: &Deployment, new: &Deployment) -> Result<(), ConfigError> {
         for node in &bucket.nodes {
             let path = format!("{path}.buckets.{}.{}", bucket.name, node.id);
             match before.nodes.iter().find(|known| known.id == node.id) {
-                None => return Err(refused(path, "the node is new in this bucket")),
+                None => return Err(refused(path, "the node is new in this node group")),
                 Some(known) if known.zone != node.zone => {
                     return Err(refused(format!("{path}.zone"), "the zone changed"));
                 }
@@ -75,12 +75,12 @@ fn deployment(old: &Deployment, new: &Deployment) -> Result<(), ConfigError> {
     }
     for bucket in &old.buckets {
         let Some(after) = new.bucket(&bucket.name) else {
-            return Err(refused(format!("{path}.buckets.{}", bucket.name), "the bucket is gone"));
+            return Err(refused(format!("{path}.buckets.{}", bucket.name), "the group is gone"));
         };
         let gone = bucket.nodes.iter().find(|n| after.nodes.iter().all(|known| known.id != n.id));
         if let Some(node) = gone {
             let path = format!("{path}.buckets.{}.{}", bucket.name, node.id);
-            return Err(refused(path, "the node is gone from this bucket"));
+            return Err(refused(path, "the node is gone from this node group"));
         }
     }
     Ok(())

@@ -223,10 +223,10 @@ impl Published {
                 what: what.to_owned(),
             };
             let deployment =
-                config.deployments.get(name).ok_or_else(|| wrong("there is no such deployment"))?;
+                config.deployments.get(name).ok_or_else(|| wrong("there is no such layout"))?;
             let bucket = |index: &u16| {
                 let bucket = deployment.buckets.get(usize::from(*index));
-                bucket.map(|b| b.name.as_str()).ok_or_else(|| wrong("it names no bucket"))
+                bucket.map(|b| b.name.as_str()).ok_or_else(|| wrong("it names no node group"))
             };
             let rows = rows.iter().map(|row| row.iter().map(bucket).collect());
             named.insert(name, rows.collect::<Result<_, _>>()?);
@@ -371,7 +371,7 @@ impl Published {
             let deployment = config
                 .deployments
                 .get(&name)
-                .ok_or_else(|| wrong("there is no such deployment".into()))?;
+                .ok_or_else(|| wrong("there is no such layout".into()))?;
             let index_of: HashMap<&str, u16> = deployment
                 .buckets
                 .iter()
@@ -382,7 +382,7 @@ impl Published {
                 index_of
                     .get(bucket.as_str())
                     .copied()
-                    .ok_or_else(|| wrong(format!("there is no bucket `{bucket}`")))
+                    .ok_or_else(|| wrong(format!("there is no node group `{bucket}`")))
             };
             let table = rows
                 .iter()
@@ -537,10 +537,10 @@ pub(crate) fn rehashed(bytes: &[u8]) -> Option<Vec<u8>> {
 fn check_migration(config: &Config, migration: &Migration) -> Result<(), String> {
     let Migration { phase, other, barrier } = migration;
     if !config.deployments.contains_key(other) {
-        return Err(format!("there is no deployment `{other}`"));
+        return Err(format!("there is no layout `{other}`"));
     }
     if *other == config.active {
-        return Err(format!("`{other}` is the active deployment"));
+        return Err(format!("`{other}` is the active layout"));
     }
     let target = (*phase != Phase::Leave).then_some(other);
     if config.target.as_ref() != target {
@@ -555,7 +555,7 @@ fn check_migration(config: &Config, migration: &Migration) -> Result<(), String>
     if !fits {
         let steps = barrier.len();
         return Err(format!(
-            "{} with a barrier of {steps} steps for {all} partitions",
+            "{} with {steps} snapshot numbers in `barrier` for {all} partitions",
             phase.as_str()
         ));
     }
@@ -572,7 +572,7 @@ fn check_table(deployment: &Deployment, partitions: u32, table: &Table) -> Resul
         });
         if row.len() != deployment.buckets_per_key || !distinct {
             return Err(format!(
-                "partition {partition} does not fall on {} different buckets",
+                "partition {partition} does not fall on {} different node groups",
                 deployment.buckets_per_key
             ));
         }

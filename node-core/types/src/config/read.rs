@@ -432,7 +432,8 @@ fn deployment(path: &str, entry: &Entry) -> Result<Deployment, ConfigError> {
     let is_away = |key: &String| state.away.iter().any(|bucket| bucket.name == *key);
     if let Some(key) = weights.keys().find(|key| !buckets.contains_key(*key) && !is_away(key)) {
         let near = nearest(key, buckets.keys().map(String::as_str));
-        let error = ConfigError::new(format!("{path}.weights.{key}"), "there is no such bucket");
+        let error =
+            ConfigError::new(format!("{path}.weights.{key}"), "there is no such node group");
         return Err(Positions::of_entry(path, entry).locate(with_hint(error, near)));
     }
     fields.exclusive("background_healing", "background_repair")?;
@@ -487,7 +488,7 @@ fn weight(path: &str, value: &Value) -> Result<f64, ConfigError> {
                 path,
                 format!("{} is not a weight in {least}..={BUCKET_WEIGHT_MAX}", value.describe()),
             )
-            .remedy("1 is the usual weight; remove a bucket that shall hold nothing")
+            .remedy("1 is the usual weight; remove a node group that shall hold nothing")
     })
 }
 
@@ -495,9 +496,9 @@ fn bucket_nodes(path: &str, entry: &Entry) -> Result<Vec<NodeConfig>, ConfigErro
     let nodes =
         if entry.value.is_null() { BTreeMap::new() } else { named(path, &entry.value, node)? };
     if nodes.is_empty() {
-        return Err(ConfigError::new(path, "the bucket has no nodes")
+        return Err(ConfigError::new(path, "the node group has no nodes")
             .at(entry.line, entry.column)
-            .remedy("give it at least one, or remove the bucket"));
+            .remedy("give it at least one, or remove the node group"));
     }
     Ok(nodes.into_values().collect())
 }

@@ -225,12 +225,12 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "n4: [localhost, 5714, 4714]",
             "",
-            "deployments.d.buckets.b3: line 11, column 13: the bucket has no nodes; give it at least one, or remove the bucket",
+            "deployments.d.buckets.b3: line 11, column 13: the node group has no nodes; give it at least one, or remove the node group",
         ),
         (
             "active_deployment: d",
             "active_deployment: e",
-            "active_deployment: line 1, column 1: the deployment `e` is not defined; define it below deployments, or name one of d",
+            "active_deployment: line 1, column 1: the layout `e` is not defined; define it below deployments, or name one of d",
         ),
         (
             "active_deployment: d",
@@ -255,7 +255,7 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "n3: [localhost, 5713, 4713]",
             "n1: [localhost, 5711, 4711]",
-            "deployments.d.buckets.b2.n1: line 10, column 17: the node is in the bucket `b1` as well; put each node into one bucket",
+            "deployments.d.buckets.b2.n1: line 10, column 17: the node is in the node group `b1` as well; put each node into one node group",
         ),
         (
             "5713, 4713",
@@ -270,17 +270,17 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "hash:",
             "weights: {b9: 2}\n        hash:",
-            "deployments.d.weights.b9: line 4, column 19: there is no such bucket; did you mean `b1`?",
+            "deployments.d.weights.b9: line 4, column 19: there is no such node group; did you mean `b1`?",
         ),
         (
             "hash:",
             "weights: {b1: 0}\n        hash:",
-            "deployments.d.weights.b1: line 4, column 23: `0` is not a weight in 0.001..=1000; 1 is the usual weight; remove a bucket that shall hold nothing",
+            "deployments.d.weights.b1: line 4, column 23: `0` is not a weight in 0.001..=1000; 1 is the usual weight; remove a node group that shall hold nothing",
         ),
         (
             "hash:",
             "weights: {b1: .nan}\n        hash:",
-            "deployments.d.weights.b1: line 4, column 23: `.nan` is not a weight in 0.001..=1000; 1 is the usual weight; remove a bucket that shall hold nothing",
+            "deployments.d.weights.b1: line 4, column 23: `.nan` is not a weight in 0.001..=1000; 1 is the usual weight; remove a node group that shall hold nothing",
         ),
         (
             "hash:",
@@ -315,7 +315,7 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "deployments:",
             "target_deployment: d\ndeployments:",
-            "target_deployment: line 2, column 1: it is the active deployment; remove it, or name the deployment to move to",
+            "target_deployment: line 2, column 1: it is the active layout; remove it, or name the layout to move to",
         ),
         (
             "deployments:",
@@ -341,7 +341,7 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "deployments:",
             "snapshot: {bytes: 2GiB}\ndeployments:",
-            "snapshot.bytes: line 2, column 12: the journal would be full before a step is taken; lower it, or raise journal.disk",
+            "snapshot.bytes: line 2, column 12: the journal would be full before a snapshot is taken; lower it, or raise journal.disk",
         ),
         (
             "deployments:",
@@ -681,13 +681,18 @@ fn a_migration_travels_with_its_document_counts_for_the_hash_and_must_fit() {
     };
     let migration =
         |phase, other: &str| Migration { phase, other: other.into(), barrier: Vec::new() };
-    assert!(refused(migration(Phase::Join, "x")).contains("no deployment `x`"));
-    assert!(refused(migration(Phase::Join, "d")).contains("is the active deployment"));
+    assert!(refused(migration(Phase::Join, "x")).contains("no layout `x`"));
+    assert!(refused(migration(Phase::Join, "d")).contains("is the active layout"));
     assert!(refused(migration(Phase::Leave, "e")).contains("does not fit the target"));
     let none = refused(migration(Phase::ReadNew, "e"));
-    assert!(none.contains("read-new with a barrier of 0 steps for 4 partitions"), "{none}");
+    assert!(
+        none.contains("read-new with 0 snapshot numbers in `barrier` for 4 partitions"),
+        "{none}"
+    );
     let one = Migration { barrier: vec![StepNumber(1)], ..migration(Phase::WriteBoth, "e") };
-    assert!(refused(one).contains("write-both with a barrier of 1 steps for 4 partitions"));
+    assert!(
+        refused(one).contains("write-both with 1 snapshot numbers in `barrier` for 4 partitions")
+    );
 }
 
 #[test]

@@ -85,7 +85,7 @@ fn references(config: &Config) -> Result<(), ConfigError> {
             return Ok(());
         }
         let names: Vec<_> = config.deployments.keys().map(String::as_str).collect();
-        Err(ConfigError::new(key, format!("the deployment `{name}` is not defined"))
+        Err(ConfigError::new(key, format!("the layout `{name}` is not defined"))
             .remedy(format!("define it below deployments, or name one of {}", names.join(", "))))
     };
     if config.deployments.is_empty() {
@@ -95,8 +95,8 @@ fn references(config: &Config) -> Result<(), ConfigError> {
     if let Some(target) = &config.target {
         defined("target_deployment", target)?;
         if *target == config.active {
-            return Err(ConfigError::new("target_deployment", "it is the active deployment")
-                .remedy("remove it, or name the deployment to move to"));
+            return Err(ConfigError::new("target_deployment", "it is the active layout")
+                .remedy("remove it, or name the layout to move to"));
         }
     }
     match &config.master_coordinator {
@@ -114,12 +114,15 @@ fn deployment(deployment: &Deployment) -> Result<(), ConfigError> {
     if count < deployment.buckets_per_key {
         return Err(ConfigError::new(
             format!("{path}.hash.buckets_per_key"),
-            format!("each key needs {} buckets, but there are {count}", deployment.buckets_per_key),
+            format!(
+                "each key needs {} node groups, but there are {count}",
+                deployment.buckets_per_key
+            ),
         )
-        .remedy("add buckets or write a smaller number (without one it is 3)"));
+        .remedy("add node groups or write a smaller number (without one it is 3)"));
     }
     if BUCKETS_MAX < count {
-        let what = format!("{count} buckets, the limit is {BUCKETS_MAX}");
+        let what = format!("{count} node groups, the limit is {BUCKETS_MAX}");
         return Err(ConfigError::new(format!("{path}.buckets"), what));
     }
     let mut sizes: Vec<usize> = deployment.buckets.iter().map(|b| b.nodes.len()).collect();
@@ -128,7 +131,7 @@ fn deployment(deployment: &Deployment) -> Result<(), ConfigError> {
     if REPLICAS_MAX < replicas {
         let what = format!("a key may have {replicas} replicas, the limit is {REPLICAS_MAX}");
         return Err(ConfigError::new(format!("{path}.buckets"), what)
-            .remedy("make more and smaller buckets"));
+            .remedy("make more and smaller node groups"));
     }
     let points: f64 = deployment.buckets.iter().map(|b| b.weight).sum::<f64>()
         * deployment.points_per_bucket as f64;
@@ -151,9 +154,9 @@ fn deployment(deployment: &Deployment) -> Result<(), ConfigError> {
             if let Some(other) = seen.insert(&node.id, &bucket.name) {
                 return Err(ConfigError::new(
                     format!("{path}.buckets.{}.{}", bucket.name, node.id),
-                    format!("the node is in the bucket `{other}` as well"),
+                    format!("the node is in the node group `{other}` as well"),
                 )
-                .remedy("put each node into one bucket"));
+                .remedy("put each node into one node group"));
             }
         }
     }
@@ -192,7 +195,7 @@ fn addresses(config: &Config) -> Result<(), ConfigError> {
                 let host = |it: &NodeConfig| it.rpc_address().canonical().host;
                 if host(known.0) != host(node) || ports(known.0) != ports(node) {
                     let what = format!(
-                        "the node has another address here than in the deployment `{}` ({})",
+                        "the node has another address here than in the layout `{}` ({})",
                         known.1,
                         known.0.rpc_address()
                     );
@@ -233,7 +236,7 @@ fn budgets(config: &Config) -> Result<(), ConfigError> {
     if cluster.journal.disk_bytes < cluster.snapshot.bytes {
         return Err(ConfigError::new(
             "snapshot.bytes",
-            "the journal would be full before a step is taken",
+            "the journal would be full before a snapshot is taken",
         )
         .remedy("lower it, or raise journal.disk"));
     }

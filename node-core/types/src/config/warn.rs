@@ -72,7 +72,7 @@ impl Config {
         }
         let sleeps = self.cluster.autoscale.as_ref().is_some_and(|rule| rule.sleep_after.is_some());
         if sleeps && active.automatic.copies.is_none() {
-            out.push("autoscale.sleep_after: only a deployment with `buckets: join` sleeps".into());
+            out.push("autoscale.sleep_after: only a layout with `buckets: join` sleeps".into());
         }
         out
     }

@@ -183,7 +183,7 @@ impl World {
         let names_loss = |(_, node): &(String, Arc<Node>)| {
             let losses = node.replica.engine().findings().losses();
             node.serving.readiness().is_ok()
-                && losses.iter().any(|it| it.contains("had lost steps"))
+                && losses.iter().any(|it| it.contains("had lost snapshots"))
         };
         let all_name_it = || self.nodes().into_iter().filter(names_loss).count() == present.len();
         self.await_that("all serve, and name the loss", SETTLE_MAX, all_name_it).await?;

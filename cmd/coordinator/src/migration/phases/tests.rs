@@ -229,7 +229,7 @@ fn reads_wait_for_no_step_later_than_the_first_that_covers() {
     early.coverage[0].2 = Lsn(8);
     assert_eq!(barrier(&standings), Ok(vec![StepNumber(3)]));
     // No known step in particular covered the entries of n2, so the newest one counts.
-    let why = "has not opened the barrier's step";
+    let why = "has not opened the move's snapshot";
     let waits = ["n4", "n5", "n6"].map(|node| format!("{node} {why}")).to_vec();
     assert_eq!(barrier(&noted(0)), Err(Next::Wait(waits)));
 }
@@ -324,7 +324,7 @@ fn who_was_waited_for_in_one_phase_holds_up_no_other_one() {
 fn reads_move_only_to_enough_nodes_that_show_the_barrier() {
     let both = in_force(Phase::WriteBoth, vec![]);
     let behind = changed(&["n4", "n5"], |it| it.partitions[0].step = StepNumber(2));
-    let why = "has not opened the barrier's step";
+    let why = "has not opened the move's snapshot";
     let waits = phase_after(&both, Order::Finish, &behind, false);
     assert_eq!(waits, Err(format!("n4 {why}; n5 {why}")));
     let behind = changed(&["n4"], |it| it.partitions[0].step = StepNumber(2));
@@ -349,7 +349,7 @@ fn the_old_set_is_written_until_enough_of_the_new_one_count_for_reads() {
     let new = in_force(Phase::ReadNew, vec![StepNumber(3)]);
     // These nodes have recovered, but are below the barrier after a restart.
     let below = changed(&["n4", "n5"], |it| it.partitions[0].voting = false);
-    let why = "has not opened the barrier's step";
+    let why = "has not opened the move's snapshot";
     let waits = phase_after(&new, Order::Finish, &below, false);
     assert_eq!(waits, Err(format!("n4 {why}; n5 {why}")));
     let below = changed(&["n4"], |it| it.partitions[0].voting = false);

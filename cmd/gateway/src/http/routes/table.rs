@@ -49,7 +49,7 @@ const OF_VALUE_WRITES: &[&str] = &["w", "ttl", "ID"];
 /// The options of scripts that write, which the address of a query may have.
 const OF_SQL_WRITES: &[&str] = &["read", "schema", "create", "foreign_keys"];
 const KEY_HINT: &str = "write a ? in a key as %3F";
-const ONE_SEGMENT_HINT: &str = "match, prefix and reduce are for many segments, at /sql/";
+const ONE_SEGMENT_HINT: &str = "match, prefix and reduce are for many databases, at /sql/";
 const STORE_HINT: &str =
     "send X-Tako-Context as the condition; timestamps and expiry are not available at /store";
 const ITEM_HINT: &str = "put it into each item";
@@ -250,7 +250,7 @@ pub(super) static ROUTES: &[Route] = &[
         .waits()
         .to(|gateway, head, _| run(segments::release(gateway, head))),
     change(DELETE, SEGMENT, Key(Write))
-        .options(&["purge"]).option_hint("DELETE removes the segment, and with ?purge also its history and marks")
+        .options(&["purge"]).option_hint("DELETE removes the database, and with ?purge also its history and marks")
         .conditions(OfWrite)
         .waits()
         .to(|gateway, head, _| run(segments::delete(gateway, head))),

@@ -78,7 +78,7 @@ pub(super) async fn activate(args: ActivateArgs) -> Result<ExitCode, Failure> {
             &json!({ "segment_history": history, "changes": changes, "step_interval": steps, "history": past }),
         )?,
         Output::Text => print(&format!(
-            "Active: segments keep their history for {history}, the feed keeps changes for {changes}, and steps run every {steps}. The setting history is {past}."
+            "Active: databases keep their history for {history}, the feed keeps changes for {changes}, and snapshots are written every {steps}. The setting history is {past}."
         ))?,
     }
     Ok(ExitCode::SUCCESS)
@@ -104,7 +104,7 @@ pub(super) async fn deactivate(args: ActivateArgs) -> Result<ExitCode, Failure> 
         plain.cluster.drop_needless_offs(cluster);
         coordinators.order(&view, &plain).await?;
     }
-    eprintln!("removing the history of all segments, and the changes of the feed");
+    eprintln!("removing the history of all databases, and the changes of the feed");
     let server = args.url.of_cluster(view.published.cluster_id());
     server.ask(Method::POST, "segments/?expire", |request| request.timeout(REMOVAL)).await?;
     let document = coordinators.view().await?.published;
@@ -118,7 +118,7 @@ pub(super) async fn deactivate(args: ActivateArgs) -> Result<ExitCode, Failure> 
     }
     if 0 < left {
         let text = format!(
-            "{left} partitions took no step; check tako ctl status, and repeat the command"
+            "{left} partitions wrote no new snapshot; check tako ctl status, and repeat the command"
         );
         return Err(Failure::unavailable(text));
     }

@@ -37,7 +37,7 @@ Examples:
   tako ctl apply cluster.yaml
   tako ctl apply cluster.yaml --defer-new-nodes     before the new nodes are started
 
-The file describes the wanted cluster, with one deployment of any name. The command publishes its
+The file describes the wanted cluster, with one layout of any name. The command publishes its
 settings. If its nodes differ, the command moves the cluster there and waits for the end. If it has the
 nodes that a running move leaves, that move is aborted. Settings that nodes read at their start still
 need a restart.

@@ -15,12 +15,12 @@ use crate::{
 
 const AFTER_HELP: &str = "\
 Examples:
-  tako ctl attach 10.0.0.7:5711:4711                      to the bucket with the fewest nodes
-  tako ctl attach --bucket b2 n7=10.0.0.7:5711:4711
-  tako ctl attach --new-bucket b4 10.0.0.7:5711:4711 10.0.0.8:5711:4711
+  tako ctl attach 10.0.0.7:5711:4711                      to the node group with the fewest nodes
+  tako ctl attach --group b2 n7=10.0.0.7:5711:4711
+  tako ctl attach --new-group b4 10.0.0.7:5711:4711 10.0.0.8:5711:4711
   tako ctl attach --dry-run 10.0.0.7:5711:4711            only show the plan
 
-The command makes a new deployment: the active layout with these nodes added. The cluster then moves
+The command makes a new layout: the active one with these nodes added. The cluster then moves
 there while it serves (see tako migrate). Start the nodes before or after: tako node --id n7
 --coordinator … A node without an id gets the next free one of n1, n2, …; the plan shows it.";
 
@@ -31,11 +31,11 @@ pub(super) struct AttachArgs {
     /// Addresses of the new nodes: [ID=]HOST:HTTP_PORT:RPC_PORT
     #[arg(required = true, value_name = "[ID=]HOST:HTTP:RPC", value_parser = place)]
     nodes: Vec<Place>,
-    /// Add them to this bucket, instead of the one with the fewest nodes
-    #[arg(long, value_name = "BUCKET", conflicts_with = "new_bucket")]
+    /// Add them to this node group, instead of the one with the fewest nodes
+    #[arg(long = "group", alias = "bucket", value_name = "GROUP", conflicts_with = "new_bucket")]
     bucket: Option<String>,
-    /// Add them to a new bucket of this name
-    #[arg(long, value_name = "NAME")]
+    /// Add them to a new node group of this name
+    #[arg(long = "new-group", alias = "new-bucket", value_name = "NAME")]
     new_bucket: Option<String>,
     #[command(flatten)]
     how: HowArgs,
@@ -78,8 +78,8 @@ pub(super) async fn run(args: AttachArgs) -> Result<ExitCode, Failure> {
     let deployment = attached(&view.published.config, &args.nodes, &to)?;
     if deployment.buckets.len() == 1 {
         eprintln!(
-            "the cluster has only one bucket, and all nodes of a bucket hold the same data: another node \
-             adds a copy and read capacity, but no space; --new-bucket NAME adds space"
+            "the cluster has only one node group, and all nodes of a group hold the same data: another node \
+             adds a copy and read capacity, but no space; --new-group NAME adds space"
         );
     }
     let move_ = args.how.to(deployment);

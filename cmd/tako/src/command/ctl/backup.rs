@@ -85,8 +85,8 @@ struct CreateArgs {
     name: Option<BackupName>,
     #[command(flatten)]
     common: BackupArgs,
-    /// Do not ask the nodes for a new step first: the backup then has all that the store has
-    #[arg(long)]
+    /// Do not ask the nodes for new snapshots first: the backup then has only what is already in the object store
+    #[arg(long = "store-only", alias = "no-step")]
     no_step: bool,
 }
 
@@ -155,7 +155,7 @@ async fn stepped(
 ) -> Result<Vec<PartitionId>, Failure> {
     let Some(document) = &source.document else {
         eprintln!(
-            "warning: the store has no configuration, so no node could be asked for a step; the \
+            "warning: the store has no configuration, so no node could be asked for a new snapshot; the \
              backup has what the log has, and lacks writes that are only on the nodes' disks"
         );
         return Ok(Vec::new());
@@ -166,7 +166,7 @@ async fn stepped(
     // The last node of a sleeping cluster has stored everything.
     if !not_stepped.is_empty() && !document.is_asleep() {
         eprintln!(
-            "warning: nodes could not be asked for steps of {} of {} partitions ({}); for these, the \
+            "warning: nodes could not be asked for new snapshots of {} of {} partitions ({}); for these, the \
              backup has what the log has, and lacks writes that are only on the nodes' disks",
             not_stepped.len(),
             document.config.partitions,
@@ -217,7 +217,10 @@ async fn show(args: NamedArgs) -> Result<ExitCode, Failure> {
     println!("cluster    {:032x}", backup.cluster.0);
     println!("partitions {} of {}", backup.partitions.len(), 1u32 << backup.partitions_log2);
     if !backup.not_stepped.is_empty() {
-        println!("no step    {}", shown(&backup.not_stepped));
+        println!(
+            "not fresh  {} (no new snapshot was written for this backup)",
+            shown(&backup.not_stepped)
+        );
     }
     if !backup.logged.partitions.is_empty() {
         println!("with log   {}", shown(&Vec::from_iter(backup.logged.partitions.iter().copied())));
@@ -228,7 +231,7 @@ async fn show(args: NamedArgs) -> Result<ExitCode, Failure> {
     if let Some(note) = pointers_note(&backup) {
         println!("files      {note}");
     }
-    println!("\n{:>9} {:>9} {:>9}  CHECKPOINT", "PARTITION", "STEP", "MANIFEST");
+    println!("\n{:>9} {:>9} {:>9}  CHECKPOINT", "PARTITION", "SNAPSHOT", "MANIFEST");
     for (partition, held) in &backup.partitions {
         let at = held.checkpoint;
         println!("{:>9} {:>9} {:>9}  {:032x}", partition.0, held.step.0, at.manifest, at.id);

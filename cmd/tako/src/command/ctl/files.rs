@@ -32,7 +32,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 Examples:
   tako ctl files                                  the last scan, and the files that have problems
   tako ctl files scan                             scan now, and show the progress
-  tako ctl files take 2026/shop.sqlite            replace the segment by this file, and drop its writes
+  tako ctl files take 2026/shop.sqlite            replace the database by this file, and drop its writes
 
 The setting `files` of the configuration names the folder. Ctrl-C does not end a scan.
 
@@ -50,7 +50,7 @@ enum FilesCommand {
     /// Scan the folder now, and wait for the result
     #[command(after_help = "Examples:\n  tako ctl files scan")]
     Scan(At),
-    /// Replace a segment by a file, even if it has writes that the file lacks, or was deleted
+    /// Replace a database by a file, even if it has writes that the file lacks, or was deleted
     #[command(after_help = "Examples:\n  tako ctl files take 2026/shop.sqlite")]
     Take {
         /// The path of the file below the folder

@@ -70,7 +70,7 @@ pub(super) fn attached(
     let mut deployment = renamed(config);
     if let Into::New(name) = to {
         if deployment.bucket(name).is_some() {
-            let text = format!("the bucket `{name}` exists already; use --bucket {name}");
+            let text = format!("the node group `{name}` exists already; use --group {name}");
             return Err(Failure::invalid(text));
         }
         let bucket = Bucket { name: name.clone(), weight: 1.0, nodes: Vec::new() };
@@ -134,7 +134,7 @@ pub(super) fn detached(config: &Config, nodes: &BTreeSet<NodeId>) -> Result<Depl
     if left < needed {
         let names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
         return Err(Failure::invalid(format!(
-            "without {} there are {left} buckets, but each key needs {needed} (buckets_per_key); \
+            "without {} there are {left} node groups, but each key needs {needed} (buckets_per_key); \
              attach others first, or move to a layout with fewer: tako migrate start --to NEW.yaml",
             names.join(", ")
         )));
@@ -176,7 +176,7 @@ fn no_bucket(config: &Config, to: &Into) -> Failure {
         Into::Smallest => "",
     };
     let text = format!(
-        "`{}` has no bucket `{name}`; it has {}; --new-bucket {name} creates it",
+        "`{}` has no node group `{name}`; it has {}; --new-group {name} creates it",
         config.active,
         known.join(", ")
     );

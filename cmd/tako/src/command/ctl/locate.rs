@@ -20,11 +20,11 @@ use crate::{
 
 const AFTER_HELP: &str = "\
 Examples:
-  tako ctl locate users/1                       its hash, partition, buckets and nodes
+  tako ctl locate users/1                       its hash, partition, node groups and nodes
   tako ctl locate a b c --format json
 
 Write a key as it is, without escapes. During a migration, writes also go to the nodes of the other
-deployment; these are shown as `also`.";
+layout; these are shown as `also`.";
 
 /// Arguments of `tako ctl locate`.
 #[derive(Debug, Args)]
@@ -88,7 +88,7 @@ fn lines(name: &str, key: &Key, document: &Published) -> String {
         with_address.collect::<Vec<_>>().join(", ")
     };
     let mut text = format!(
-        "{name}\n  hash       {:016x}\n  partition  {} of {}\n  buckets    {}\n  nodes      {}",
+        "{name}\n  hash       {:016x}\n  partition  {} of {}\n  groups     {}\n  nodes      {}",
         key.hash(),
         partition.0,
         document.config.partitions,

@@ -85,20 +85,20 @@ enum CtlCommand {
     Ls(ls::LsArgs),
     /// Print the keys that change
     Watch(watch::WatchArgs),
-    /// Show, scan and take the SQLite files that are segments
+    /// Show, scan and take the SQLite files in a bucket that Tako serves as databases
     Files(files::FilesArgs),
     /// Show the nodes that hold a key
     Locate(locate::LocateArgs),
-    /// Show the share of the partitions that each bucket has
+    /// Show the share of the partitions that each node group has
     Ring(ring::RingArgs),
     /// Check if nodes may be stopped now
     SafeToStop(safe_to_stop::SafeArgs),
     /// Make, list, show, verify and delete backups
     #[command(alias = "snapshot")]
     Backup(backup::BackupCommandArgs),
-    /// Restore a whole cluster from the object store into a new root, or one segment into the running cluster
+    /// Restore a whole cluster from the object store into a new store prefix, or one database into the running cluster
     Restore(restore::RestoreArgs),
-    /// Bring values and segments back to a point in time, while the cluster serves
+    /// Bring values and databases back to a point in time, while the cluster serves
     Revert(revert::RevertArgs),
     /// Verify stored data against its checksums
     Scrub(scrub::ScrubArgs),

@@ -52,18 +52,18 @@ Examples:
   tako ctl restore --database shop --backup before-upgrade
   tako ctl restore --database shop --at -10m --as shop-before
 
-Restores all that the store has, or a named backup, or with `history` a point in time. The new root must be empty; it becomes
-a cluster with an id of its own. The journals of the old cluster's nodes are not read. Therefore, stop
-these nodes in good order first: then the store holds all acknowledged writes.
+Restores all that the store has, or a named backup, or with `history` a point in time. The new store prefix
+must be empty; it becomes a cluster with an id of its own. The journals of the old cluster's nodes are
+not read. Therefore, stop these nodes in good order first: then the store holds all acknowledged writes.
 
-Without --clone, the new root does not need the old one. With --clone, nothing is copied: both roots
-must be in one bucket, and the old root must be kept.
+Without --clone, the new prefix does not need the old one. With --clone, nothing is copied: both prefixes
+must be in one bucket, and the old prefix must be kept.
 
-The command counts and compares the records of both roots. Only then can the new root be used. If a
+The command counts and compares the records of both prefixes. Only then can the new prefix be used. If a
 restore was interrupted, repeat it with the same arguments. Exit codes: tako --help.
 
-With --database, the cluster keeps running, and only this segment is replaced by the one of the backup or
-the time. The segment's history can undo that.
+With --database, the cluster keeps running, and only this database is replaced by the one of the backup or
+the time. The database's history can undo that.
 
 With --at, the command prints the time that it has reached. Exit code 3: the history has no state of that time.";
 
@@ -73,10 +73,10 @@ With --at, the command prints the time that it has reached. Exit code 3: the his
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     source: StoreArgs,
-    /// The new root: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder
+    /// The new store prefix: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder
     #[arg(long, value_name = "URL", required_unless_present = "segment")]
     to: Option<String>,
-    /// Restore this backup, instead of the newest steps
+    /// Restore this backup, instead of the newest state in the object store
     #[arg(long = "backup", alias = "snapshot", value_name = "NAME", value_parser = |text: &str| BackupName::new(text).map_err(|e| e.to_string()))]
     snapshot: Option<BackupName>,
     /// Restore the state of this time: 2026-11-21T17:00:00Z, microseconds since 1970, or -10m
@@ -92,10 +92,10 @@ pub(super) struct RestoreArgs {
     /// partitions, such as the addresses if the old cluster keeps running
     #[arg(long, value_name = "FILE")]
     new_config: Option<PathBuf>,
-    /// Refer to the old root's files instead of copying the records
+    /// Refer to the old store prefix's files instead of copying the records
     #[arg(long)]
     clone: bool,
-    /// Do not read both roots to compare them; only with --clone
+    /// Do not read both store prefixes to compare them; only with --clone
     #[arg(long, requires = "clone")]
     no_verify: bool,
     /// Go on if objects of the log are missing or damaged. Their partitions lack the writes from there on
@@ -226,7 +226,9 @@ fn document_for(old: &Published, partitions: u32, to: &str) -> Result<Published,
     }
     // Parsed again, so that it is checked in the form that a reader gets.
     let config = Config::parse(&config.to_canonical_json()).map_err(|error| {
-        Failure::invalid(format!("the configuration for the new root is not valid: {error}"))
+        Failure::invalid(format!(
+            "the configuration for the new store prefix is not valid: {error}"
+        ))
     })?;
     let same = old.config.partitions == partitions;
     let number = old.epoch.number.saturating_add(1);
@@ -291,10 +293,10 @@ impl RestoreSummary<'_> {
             Some(counts) => {
                 print_counts(counts.iter());
                 match restored.gaps.len() {
-                    0 => println!("both roots hold the same records"),
+                    0 => println!("both store prefixes hold the same records"),
                     count => {
                         println!(
-                            "{count} partitions of the old root lack writes; the others hold the same records"
+                            "{count} partitions of the old store prefix lack writes; the others hold the same records"
                         )
                     }
                 }
@@ -312,7 +314,7 @@ impl RestoreSummary<'_> {
         }
         if self.args.clone {
             println!(
-                "keep the old root, because the new one refers to its files (a backup of the new root \
+                "keep the old store prefix, because the new one refers to its files (a backup of the new cluster \
                  that is restored without --clone needs neither)"
             );
         }
@@ -332,10 +334,10 @@ impl RestoreSummary<'_> {
                 );
             }
             None => println!(
-                "the old root has no configuration; write partitions: {} into the new one",
+                "the old store prefix has no configuration; write partitions: {} into the new one",
                 self.partitions
             ),
         }
-        println!("start every process with the new root as its store");
+        println!("start every process with the new store prefix as its store");
     }
 }

@@ -33,18 +33,18 @@ Examples:
   tako ctl revert --at 2026-11-21T17:00:00Z --prefix users/ --databases customer-
   tako ctl revert --at -10m --key config/main
 
-Values and segments get their content of that time, and those that did not exist then are deleted. Values need the setting
-`history`, and segments `segment_history`. The command prints the time that it has reached, and the time that undoes it.
+Values and databases get their content of that time, and those that did not exist then are deleted. Values need the setting
+`history`, and databases `segment_history`. The command prints the time that it has reached, and the time that undoes it.
 
 A key that a client writes after the command began keeps that write. If the command is interrupted, repeat it with the same
 arguments: it goes on with the same times.
 
-Exit code 3: the history has no state of that time. Exit code 4: some keys or segments could not go back.")]
+Exit code 3: the history has no state of that time. Exit code 4: some keys or databases could not go back.")]
 pub(super) struct RevertArgs {
     /// The time: 2026-11-21T17:00:00Z, microseconds since 1970, or -10m
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: String,
-    /// Revert all values and all segments
+    /// Revert all values and all databases
     #[arg(long, group = "selection", conflicts_with_all = ["prefix", "key", "segments", "segment"])]
     all: bool,
     /// Revert the keys with this prefix; '' means all
@@ -140,6 +140,6 @@ pub(super) async fn run(args: RevertArgs) -> Result<ExitCode, Failure> {
     }
     report.failed.iter().for_each(|why| eprintln!("not reverted: {why}"));
     let text =
-        format!("{} keys or segments cannot go back; see the lines above", report.failed.len());
+        format!("{} keys or databases cannot go back; see the lines above", report.failed.len());
     Err(Failure::new(ErrorKind::Conflict, text))
 }

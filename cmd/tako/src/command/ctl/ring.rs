@@ -16,10 +16,10 @@ use crate::{
 
 const AFTER_HELP: &str = "\
 Examples:
-  tako ctl ring                                  shares of the active deployment
+  tako ctl ring                                  shares of the active layout
   tako ctl ring --format json
 
-A node holds all partitions of its bucket. `leads` counts the partitions whose first bucket this is.
+A node holds all partitions of its node group. `leads` counts the partitions whose first group this is.
 `share` is the share of all copies.";
 
 /// Arguments of `tako ctl ring`.
@@ -64,10 +64,10 @@ pub(super) async fn run(args: RingArgs) -> Result<ExitCode, Failure> {
         }
         Output::Text => {
             let active = document.config.active_deployment();
-            let wide = shares.keys().map(|name| name.len()).max().unwrap_or(0).max("bucket".len());
+            let wide = shares.keys().map(|name| name.len()).max().unwrap_or(0).max("group".len());
             let mut text = format!(
-                "{} partitions, {} bucket(s) each, deployment {}\n{:wide$}  weight  leads  holds   share  nodes",
-                document.config.partitions, active.buckets_per_key, active.name, "bucket"
+                "{} partitions, {} node group(s) each, layout {}\n{:wide$}  weight  leads  holds   share  nodes",
+                document.config.partitions, active.buckets_per_key, active.name, "group"
             );
             for (name, share) in &shares {
                 let nodes: Vec<&str> = share.nodes.iter().map(NodeId::as_str).collect();

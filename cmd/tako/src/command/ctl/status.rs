@@ -39,11 +39,11 @@ Examples:
   watch -n 1 tako ctl status
   tako ctl status --format json | jq '.nodes[] | select(.state != \"serving\")'
 
-Every node with an HTTP port is asked. `open` counts the partitions with writes that wait for a flush or a
-step into the object store. `journal` is the size of the journal on the node's own disk. The store bill prices the
+Every node with an HTTP port is asked. `open` counts the partitions with writes that wait to be written
+to the object store. `journal` is the size of the journal on the node's own disk. The store bill prices the
 nodes' requests of the last hour as S3 does, without storage; it appears two minutes after their start.
 
-Exit codes: 0 the cluster is whole or asleep, and all nodes serve with the configuration in force; 1 it is
+Exit codes: 0 the cluster is healthy or asleep, and all nodes serve with the configuration in force; 1 it is
 not, or a node is replaced; 6 no coordinator answers.")]
 pub(super) struct StatusArgs {
     #[command(flatten)]
@@ -156,7 +156,7 @@ fn bill_line(nodes: &[Value]) -> Option<String> {
 fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[Value]) -> String {
     let config = &document.config;
     let mut text = format!(
-        "configuration {}, deployment {}, {} partitions, coordinator {}",
+        "configuration {}, layout {}, {} partitions, coordinator {}",
         document.epoch.number,
         config.active_deployment().name,
         config.partitions,
@@ -213,7 +213,7 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
     if let Some(line) = bill_line(nodes) {
         text.push_str(&format!("\n{line}"));
     }
-    let head = ["node", "bucket", "state", "epoch", "parts", "open", "journal", "address"];
+    let head = ["node", "group", "state", "epoch", "partitions", "open", "journal", "address"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];
     for node in nodes {
         let word = |name: &str| node[name].as_str().unwrap_or("-").to_owned();

@@ -21,7 +21,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Examples:
   tako ctl watch users/                           a line for each change: put or delete, version, key
-  tako ctl watch --databases shop-                the commits of these segments
+  tako ctl watch --databases shop-                the commits of these databases
   tako ctl watch config/ --once && reload         wait for the next change
   tako ctl watch --format json                    a line for each answer, with its cursor
 

@@ -42,14 +42,14 @@ const AFTER_HELP: &str = "\
 Examples:
   tako migrate plan --to bigger.yaml             show what moves, the cost and the risks
   tako migrate start --to bigger.yaml --wait     do the whole migration, and show its progress
-  tako migrate start --to bigger.yaml            only start it: writes go to both deployments
+  tako migrate start --to bigger.yaml            only start it: writes go to both layouts
   tako migrate promote --wait                    move reads too; they can still move back
   tako migrate finish --wait                     complete it
-  tako migrate abort --wait                      return to the old deployment; nothing is lost
+  tako migrate abort --wait                      return to the old layout; nothing is lost
   tako migrate finish --accept-loss n3           do not wait for n3, which is gone for good
 
-NEW.yaml is a complete configuration. The cluster moves to its target deployment or, if it has none, to
-its active one. That deployment needs another name than the one that is active now. New nodes may be
+NEW.yaml is a complete configuration. The cluster moves to its target layout or, if it has none, to
+its active one. That layout needs another name than the one that is active now. New nodes may be
 started before or after this command.
 
 The cluster serves all the time, and snapshots are not copied. The coordinator does the work, so you may
@@ -79,13 +79,13 @@ enum MigrateCommand {
     /// Show the state of the migration
     #[command(after_help = "Examples:\n  tako migrate status --wait")]
     Status(MigrationStatusArgs),
-    /// Move reads to the new deployment; writes still go to both
+    /// Move reads to the new layout; writes still go to both
     #[command(after_help = "Examples:\n  tako migrate promote --wait")]
     Promote(SteerArgs),
     /// Complete the migration
     #[command(after_help = "Examples:\n  tako migrate finish --wait")]
     Finish(SteerArgs),
-    /// Abort the migration, and return to the old deployment
+    /// Abort the migration, and return to the old layout
     #[command(after_help = "Examples:\n  tako migrate abort --wait")]
     Abort(SteerArgs),
 }
@@ -256,7 +256,7 @@ pub(crate) async fn start(
             )
         }
         (false, false, _) => format!(
-            "The move to `{name}` has started; writes go to both deployments until you continue it by tako \
+            "The move to `{name}` has started; writes go to both layouts until you continue it by tako \
              migrate promote or finish, or abort it by tako migrate abort"
         ),
     };

@@ -113,7 +113,7 @@ pub(crate) fn begin(in_force: &Published, wanted: &Deployment) -> Result<Begin, 
             return Ok(Begin::Done);
         }
         return Err(Failure::invalid(format!(
-            "`{name}` is the name of the active deployment, which has another layout; give the new layout \
+            "`{name}` is the name of the active layout, which differs from the new one; give the new layout \
              another name, such as `{}`",
             next_name(config)
         )));

@@ -248,7 +248,7 @@ fn risks(begun: &Published, to: &str, sets: &Sets, standings: &Standings) -> Vec
     let phase = begun.migration.as_ref().map(|migration| migration.phase);
     if phase.is_some_and(|phase| phase != Phase::Leave) && !sets.is_empty() {
         out.push(
-            "while both deployments are written, each write needs W acknowledgements in both"
+            "while both layouts are written, each write needs W acknowledgements in both"
                 .to_owned(),
         );
     }

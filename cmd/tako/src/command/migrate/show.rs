@@ -17,7 +17,7 @@ pub(super) fn text(plan: &MigrationPlan) -> String {
     let moving = plan.moving.len();
     let _ = writeln!(
         out,
-        "\nWhat moves: {moving} of {} partitions get other nodes; {moved} copies change their bucket \
+        "\nWhat moves: {moving} of {} partitions get other nodes; {moved} copies change their node group \
          (the minimum is {least})",
         plan.partitions
     );
@@ -49,7 +49,7 @@ pub(super) fn text(plan: &MigrationPlan) -> String {
     let cost = &plan.cost;
     let _ = writeln!(
         out,
-        "\nWhat it costs: {} snapshots are opened and {} steps are forced: about {:.0} PUT, {:.0} LIST and \
+        "\nWhat it costs: {} snapshots are opened and {} are written: about {:.0} PUT, {:.0} LIST and \
          {:.0} GET requests. Nodes copy the entries of about {} keys that are in no snapshot yet. The \
          amount of data does not matter",
         cost.opened, cost.steps, cost.put, cost.list, cost.get, cost.uncovered

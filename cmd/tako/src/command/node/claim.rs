@@ -63,7 +63,7 @@ async fn migrate(
     let bucket =
         wanted.buckets.iter_mut().find(|bucket| bucket.nodes.iter().any(|node| node.id == *id));
     bucket
-        .ok_or_else(|| conflict("this node is in no bucket of the active deployment".into()))?
+        .ok_or_else(|| conflict("this node is in no node group of the active layout".into()))?
         .weight = weight;
     if let Begin::Order(order) = begin(&view.published, &wanted)? {
         coordinators.order(&view, &order).await?;

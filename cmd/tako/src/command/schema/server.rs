@@ -175,7 +175,7 @@ impl SchemaServer {
                     None if values.report.failed.len() as u64 == values.report.failures => {
                         return Ok(values);
                     }
-                    None => format!("{} segments cannot be read", values.report.failures),
+                    None => format!("{} databases cannot be read", values.report.failures),
                 },
                 Err(error) => error,
             };

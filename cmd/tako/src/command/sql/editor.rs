@@ -122,9 +122,11 @@ impl Completer for Assistant<'_> {
             }
             ("HELP", _) => (commands, Vec::new()),
             ("FORMAT", _) => ("TABLE PRETTY RAW JSON CSV".into(), Vec::new()),
-            ("SHOW", 1) => ("TABLES CREATE CONNECTIONS SEGMENTS SCHEMAS SCHEMA".into(), Vec::new()),
+            ("SHOW", 1) => {
+                ("TABLES CREATE CONNECTIONS DATABASES SCHEMAS SCHEMA".into(), Vec::new())
+            }
             ("SHOW", 2) => ("TABLE ALL MATCHING".into(), Vec::new()),
-            ("SHRED", 1) => ("SEGMENT".into(), Vec::new()),
+            ("SHRED", 1) => ("DATABASE".into(), Vec::new()),
             ("CONNECT", 1) => ("MATCHING".into(), ids()),
             _ if takes_ids => (String::new(), ids()),
             ("REDUCE", _) => {

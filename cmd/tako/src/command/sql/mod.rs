@@ -26,7 +26,7 @@ use crate::{failure::Failure, security::AskArgs};
 
 const AFTER_HELP: &str = "\
 Examples:
-  tako sql -w shop                                open a shell that may write the segment shop
+  tako sql -w shop                                open a shell that may write the database shop
   tako sql shop -f csv -c 'SELECT * FROM books'
   tako sql -c 'CONNECT MATCHING ^shop' -c 'SELECT count(*) FROM books'
 
@@ -35,8 +35,8 @@ HELP in the shell lists its commands. With -c or a pipe, the first error ends th
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct SqlArgs {
-    /// Segments to connect to
-    #[arg(value_name = "SEGMENT")]
+    /// Databases to connect to
+    #[arg(value_name = "DATABASE")]
     segments: Vec<String>,
     /// HTTP address of a node or proxy
     #[arg(
@@ -50,7 +50,7 @@ pub(crate) struct SqlArgs {
     /// Allow commands that write
     #[arg(short, long)]
     writable: bool,
-    /// Schema of the segments that a write creates
+    /// Schema of the databases that a write creates
     #[arg(short, long, default_value = "default")]
     schema: String,
     /// Run this command and end; repeat it for several
@@ -90,7 +90,7 @@ fn run_commands(args: &SqlArgs) -> Result<ExitCode, Failure> {
     let statement = args.segments.iter().find(|it| is_statement(it));
     if let Some(text) = statement.filter(|_| args.command.is_empty()) {
         return Err(Failure::invalid(format!(
-            "`{text}` is taken for the id of a segment; give a statement with -c, and such an id with CONNECT"
+            "`{text}` is taken for the id of a database; give a statement with -c, and such an id with CONNECT"
         )));
     }
     let server = ShellServer::new(args, is_interactive)?;
@@ -106,7 +106,7 @@ fn run_commands(args: &SqlArgs) -> Result<ExitCode, Failure> {
             text.map_err(|error| Failure::invalid(format!("cannot read the commands: {error}")))?;
         if 1 < args.segments.len() && tako_shell::commands(&text).is_empty() {
             return Err(Failure::invalid(
-                "there is nothing to run, because all arguments name segments; give a statement with -c, or a \
+                "there is nothing to run, because all arguments name databases; give a statement with -c, or a \
                  file on standard input",
             ));
         }

@@ -69,7 +69,7 @@ impl Printer {
         if self.style == Style::Csv {
             if !self.columns.is_empty() {
                 return Err(Failure::invalid(
-                    "the segments have different columns, but CSV has one header; name the columns",
+                    "the databases have different columns, but CSV has one header; name the columns",
                 ));
             }
             self.csv_line(names.iter().cloned().map(Some).collect());

@@ -80,7 +80,7 @@ impl<'a> Shell<'a> {
         match self.connected.ids() {
             [] => format!("{name}> "),
             [id] => format!("{name}:{id}({mode}){open}> "),
-            ids => format!("{name}:[{} segments]({mode})> ", ids.len()),
+            ids => format!("{name}:[{} databases]({mode})> ", ids.len()),
         }
     }
 
@@ -230,7 +230,7 @@ impl<'a> Shell<'a> {
                 if ids.is_empty() {
                     return Err(Failure::new(
                         ErrorKind::NotFound,
-                        format!("no segment matches {pattern}"),
+                        format!("no database matches {pattern}"),
                     ));
                 }
                 Connected::Matching(pattern.to_owned(), ids)
@@ -261,7 +261,7 @@ impl<'a> Shell<'a> {
                 )
             }
             ("CONNECTIONS", "") => self.list("segment", self.connected.ids()),
-            ("SEGMENTS", _) => {
+            ("DATABASES" | "SEGMENTS", _) => {
                 let pattern = after(rest, "matching")
                     .or(rest.is_empty().then_some(""))
                     .ok_or_else(|| usage("SHOW"))?;
@@ -284,7 +284,9 @@ impl<'a> Shell<'a> {
     /// Promotes, releases or deletes segments, one after the other.
     fn manage(&self, command: &str, mut ids: Vec<String>) -> Result<(), Failure> {
         self.check_writable(command)?;
-        if command == "SHRED" && (ids.len() < 2 || !ids.remove(0).eq_ignore_ascii_case("segment")) {
+        let is_keyword =
+            |word: &str| ["database", "segment"].iter().any(|it| word.eq_ignore_ascii_case(it));
+        if command == "SHRED" && (ids.len() < 2 || !is_keyword(&ids.remove(0))) {
             return Err(usage(command));
         }
         let (method, option, done) = match command {
@@ -296,7 +298,7 @@ impl<'a> Shell<'a> {
             let answer =
                 self.server.text(method.clone(), &format!("/segments/{}{option}", escaped(id)));
             let answer = answer
-                .map_err(|error| Failure::new(error.kind(), format!("segment {id}: {error}")))?;
+                .map_err(|error| Failure::new(error.kind(), format!("database {id}: {error}")))?;
             match document(&answer).unwrap_or_default()["remote_path"].as_str() {
                 Some(path) => self.note(&format!("{done} {id} to {path}")),
                 None => self.note(&format!("{done} {id}")),
@@ -320,7 +322,9 @@ impl<'a> Shell<'a> {
     fn some_segments(&self) -> Result<&[String], Failure> {
         let ids = Some(self.connected.ids()).filter(|ids| !ids.is_empty());
         ids.ok_or_else(|| {
-            Failure::invalid("no segment is connected; use CONNECT, or SHOW SEGMENTS to list them")
+            Failure::invalid(
+                "no database is connected; use CONNECT, or SHOW DATABASES to list them",
+            )
         })
     }
 
@@ -328,7 +332,7 @@ impl<'a> Shell<'a> {
         match self.some_segments()? {
             [id] => Ok(id),
             ids => Err(Failure::invalid(format!(
-                "{} segments are connected, but this needs one; use CONNECT",
+                "{} databases are connected, but this needs one; use CONNECT",
                 ids.len()
             ))),
         }

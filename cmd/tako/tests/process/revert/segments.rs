@@ -58,10 +58,10 @@ fn one_command_undoes_changed_deleted_and_new_segments_with_the_values_and_anoth
     for (more, left) in [(&["--dry-run"][..], mistake), (&[], "then then 404 then then")] {
         let said = cluster.must_order(&[&["ctl", "revert", "--at", &then, "--all"], more].concat());
         let changes =
-            "restore  segment changed\nrestore  segment deleted\ndelete   segment new/1\n";
+            "restore  database changed\nrestore  database deleted\ndelete   database new/1\n";
         assert!(
             said.starts_with(changes)
-                && said.contains("segments: 2 restored, 1 deleted, 1 unchanged"),
+                && said.contains("databases: 2 restored, 1 deleted, 1 unchanged"),
             "{said}"
         );
         assert_eq!(all(), left);

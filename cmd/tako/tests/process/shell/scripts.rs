@@ -115,9 +115,9 @@ fn errors_name_the_line_of_the_input() {
         (
             &[][..],
             "CREATE TABLE u (a);\r-- note\rSELECT * FROM gone;\r",
-            "tako: line 3: segment s: no such table",
+            "tako: line 3: database s: no such table",
         ),
-        (&[], "\nSELECT\n1,\nwrong FROM u;", "tako: line 4: segment s: no such column"),
+        (&[], "\nSELECT\n1,\nwrong FROM u;", "tako: line 4: database s: no such column"),
         (&[], transaction, "tako: line 6: no such table"),
         (&["-c", "INFILE in.sql"], transaction, "tako: in.sql, line 6: no such table"),
         (&[], "\u{feff}SELECT 1;\n.once a.csv", "line 2: .once a.csv is not available"),

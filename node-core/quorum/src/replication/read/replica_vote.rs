@@ -104,7 +104,7 @@ pub(super) async fn ask(
             }
         }
         Response::Get { .. } | Response::Stat { .. } => {
-            let text = format!("{node} is recovering and does not vote");
+            let text = format!("{node} is recovering and does not serve reads");
             Err(RpcError::new(ErrorKind::Unavailable, text).into())
         }
         _ => Err(RpcError::unexpected_response().into()),
@@ -127,7 +127,7 @@ pub(super) async fn ask_merged(
             Ok(ReplicaVote { node, step, shown: Shown::Merged(answers[0]) })
         }
         _ => {
-            let text = format!("{node} does not vote now");
+            let text = format!("{node} does not serve reads now");
             Err(RpcError::new(ErrorKind::Unavailable, text).into())
         }
     }

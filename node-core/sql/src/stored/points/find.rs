@@ -44,7 +44,7 @@ pub struct HistoryEntry {
 
 /// The earliest time within the window.
 pub(super) fn earliest(client: &QuorumClient) -> Result<u64, SegmentError> {
-    let off = "this cluster keeps no history of segments; `tako ctl activate` turns it on";
+    let off = "this cluster keeps no history of databases; `tako ctl activate` turns it on";
     let window = history_window(client).ok_or_else(|| SegmentError::Invalid(off.into()))?;
     Ok(client.clock().now_micros().saturating_sub(window.as_micros() as u64))
 }
@@ -202,7 +202,7 @@ async fn read(
 pub(crate) fn without_lost_file(error: SegmentError, is_past: bool) -> SegmentError {
     match error {
         SegmentError::FileReplaced if is_past => SegmentError::Conflict(
-            "the segment was a file in a bucket at that time, and this file has been deleted or replaced since".into(),
+            "the database was a file in a bucket at that time, and this file has been deleted or replaced since".into(),
         ),
         error => error,
     }

@@ -86,7 +86,7 @@ fn pattern(path: &str, value: &Value) -> Result<String, ConfigError> {
             let why = error.lines().next_back().unwrap_or_default().trim_start_matches("error: ");
             Err(value
                 .error(path, format!("this is no regular expression: {why}"))
-                .remedy("write it as '^archive-', or as '.' for all segments"))
+                .remedy("write it as '^archive-', or as '.' for all databases"))
         }
     }
 }

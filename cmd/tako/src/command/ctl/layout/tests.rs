@@ -46,7 +46,7 @@ fn new_nodes_come_to_the_smallest_bucket_or_where_they_are_wanted() {
     assert_eq!(nodes(&layout, "b0"), ["n4", "n5"]);
     assert_eq!(layout.buckets[0].name, "b0", "sorted");
     let error = attached(&config, &two, &Into::Bucket("b9".into())).expect_err("no b9");
-    assert!(error.to_string().contains("it has b1, b2; --new-bucket b9"), "{error}");
+    assert!(error.to_string().contains("it has b1, b2; --new-group b9"), "{error}");
     assert!(attached(&config, &[here("n1=h:1:2")], &Into::Smallest).is_err(), "it is there");
 }
 
@@ -70,7 +70,7 @@ fn nodes_go_and_empty_buckets_with_them_as_long_as_keys_have_their_buckets() {
     };
     assert_eq!(nodes(&without(&["n1"]).expect("a layout"), "b1"), ["n2"]);
     let error = without(&["n3"]).expect_err("b2 would be empty").to_string();
-    assert!(error.contains("there are 1 buckets, but each key needs 2"), "{error}");
+    assert!(error.contains("there are 1 node groups, but each key needs 2"), "{error}");
     let error = without(&["n9"]).expect_err("no n9");
     assert_eq!(error.kind(), ErrorKind::NotFound);
 }

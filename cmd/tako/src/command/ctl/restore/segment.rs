@@ -32,12 +32,12 @@ const PIECE_BYTES: u64 = 1 << 20;
 const UPLOAD: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "One segment")]
+#[command(next_help_heading = "One database")]
 pub(super) struct SegmentArgs {
     /// Restore only this database, into the running cluster; with --backup or --at
     #[arg(long = "database", alias = "segment", value_name = "ID", conflicts_with_all = ["to", "partitions", "new_config", "clone"])]
     segment: Option<String>,
-    /// Give it this id, which must be new, and leave the present segment as it is
+    /// Give it this id, which must be new, and leave the present database as it is
     #[arg(long = "as", value_name = "ID", requires = "segment")]
     new_id: Option<String>,
     /// URL of a node or proxy to ask, instead of any node of the configuration
@@ -52,7 +52,7 @@ impl From<SegmentError> for Failure {
     fn from(error: SegmentError) -> Self {
         let kind = match error {
             SegmentError::NotFound => {
-                return Self::new(ErrorKind::NotFound, "the backup has no segment of this id");
+                return Self::new(ErrorKind::NotFound, "the backup has no database of this id");
             }
             SegmentError::Invalid(_) => ErrorKind::Invalid,
             SegmentError::Conflict(_) => ErrorKind::Conflict,
@@ -139,7 +139,7 @@ impl Work<'_> {
                 let (file, reached) = found.map_err(|error| {
                     Failure::new(
                         error.kind(),
-                        format!("the segment's own history lacks that time, and {error}"),
+                        format!("the database's own history lacks that time, and {error}"),
                     )
                 })?;
                 self.upload(&file).await?;
@@ -173,7 +173,7 @@ impl Work<'_> {
         let path = format!("segments/{}?from={}", escaped(copy.as_bytes()), escaped(id.as_bytes()));
         match self.server.ask(Method::PUT, &path, |request| request.timeout(UPLOAD)).await {
             Ok(_) => eprintln!(
-                "segment_history is off, so the present content is kept as the segment {copy}; delete it later"
+                "segment_history is off, so the present content is kept as the database {copy}; delete it later"
             ),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {

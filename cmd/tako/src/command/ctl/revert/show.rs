@@ -84,7 +84,7 @@ impl<'a> Shown<'a> {
             }
             Event::Value(..) => {}
             Event::Segment(action, id) if self.output == Output::Text => {
-                println!("{:<7}  segment {id}", word(action));
+                println!("{:<7}  database {id}", word(action));
             }
             Event::Segment(action, id) => {
                 self.segments.push(json!({ "segment": id, "action": word(action) }))
@@ -136,7 +136,7 @@ impl<'a> Shown<'a> {
             (
                 &self.order.segments,
                 report.segments,
-                "segment",
+                "database",
                 ". A purged one needs tako ctl restore --database",
             ),
         ] {
@@ -171,11 +171,11 @@ impl<'a> Shown<'a> {
         }
         let values =
             format!("{}, {} expired since", counted(&report.values), report.values.expired);
-        let segments = format!("segments: {}", counted(&report.segments));
+        let segments = format!("databases: {}", counted(&report.segments));
         let counts = match (&self.order.values, &self.order.segments) {
             (_, None) => format!(" {values}"),
             (None, _) => format!("\n  {segments}"),
-            _ => format!("\n  values:   {values}\n  {segments}"),
+            _ => format!("\n  values:    {values}\n  {segments}"),
         };
         let mut lines = vec![match self.order.is_dry_run {
             true => format!("nothing was changed; a revert to {at} would give:{counts}"),
@@ -184,7 +184,7 @@ impl<'a> Shown<'a> {
         lines.push(format!("that state has every write up to {reached}"));
         lines.extend(report.overtaken.iter().map(|it| {
             let (id, at) = (&it.segment, format_time(it.micros));
-            format!("clients wrote the segment {id} after the revert began; its history has these writes at {at}")
+            format!("clients wrote the database {id} after the revert began; its history has these writes at {at}")
         }));
         lines.extend(
             report.undo_micros.map(|micros| format!("to undo this: {}", self.undo_command(micros))),

@@ -32,7 +32,7 @@ impl Summary {
         let best = views.iter().copied().min_by_key(rank);
         let has_cut = |node: &&Value| silent(node).any(|other| answering.contains(other));
         let mut troubles: Vec<String> = Vec::new();
-        let mut state = best.and_then(|it| it["health"]["text"].as_str()).map(str::to_owned);
+        let mut state = best.and_then(|it| it["health"]["text"].as_str()).map(for_people);
         if let Some(health) = best.filter(has_cut).map(|it| &it["health"]) {
             let word = health["state"].as_str().unwrap_or("degraded");
             state = Some(format!(
@@ -59,7 +59,7 @@ impl Summary {
             state = Some(format!("degraded: {}", troubles.remove(0)));
         }
         let is_whole =
-            troubles.is_empty() && state.as_ref().is_none_or(|it| it.starts_with("whole"));
+            troubles.is_empty() && state.as_ref().is_none_or(|it| it.starts_with("healthy"));
         if !nodes.is_empty() && nodes.iter().all(|node| node["state"] == "silent") {
             state = Some("outage: no node answers this command; start them, or read in their logs why they ended".to_owned());
         }
@@ -76,6 +76,11 @@ impl Summary {
             may_be_old: !is_whole && store.is_none() && nodes.iter().all(is_well),
         }
     }
+}
+
+/// Nodes call a healthy cluster `whole`, because earlier releases of this command take their exit code from that word.
+fn for_people(health: &str) -> String {
+    health.strip_prefix("whole").map_or_else(|| health.to_owned(), |rest| format!("healthy{rest}"))
 }
 
 fn id(node: &Value) -> &str {
@@ -163,7 +168,7 @@ mod tests {
         assert!(refused.is_whole);
         assert_eq!(
             refused.lines,
-            ["whole: one node may be lost", "the coordinator reports: line 3"]
+            ["healthy: one node may be lost", "the coordinator reports: line 3"]
         );
     }
 }

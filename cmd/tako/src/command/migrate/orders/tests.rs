@@ -86,7 +86,7 @@ fn a_layout_under_the_active_ones_name_or_with_a_second_address_is_refused_with_
     let error = begin(&still, &layout("d", "n7")).expect_err("a clash").to_string();
     assert!(error.contains("another name, such as `d-1`"), "{error}");
     let error = begin(&still, &layout("u", "n1")).expect_err("two addresses").to_string();
-    assert!(error.contains("another address here than in the deployment `d`"), "{error}");
+    assert!(error.contains("another address here than in the layout `d`"), "{error}");
     assert!(!error.contains("line"), "{error}");
     let mut other = config("d", None);
     other.partitions = 4;

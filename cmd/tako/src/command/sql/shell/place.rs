@@ -19,9 +19,13 @@ impl Placed {
 
     /// The error of a script. The server names a line of the script, which `input_line` converts.
     pub(super) fn of_script(error: Failure, input_line: impl Fn(usize) -> Option<usize>) -> Self {
+        // The error of a query begins with its database, which the server calls a segment there.
+        let error = match error.to_string().strip_prefix("segment ") {
+            Some(rest) => Failure::new(error.kind(), format!("database {rest}")),
+            None => error,
+        };
         let text = error.to_string();
-        // The error of a query begins with its segment.
-        let start = if text.starts_with("segment ") {
+        let start = if text.starts_with("database ") {
             text.find(": line ").map_or(0, |at| at + 2)
         } else {
             0

@@ -87,7 +87,7 @@ impl Shell<'_> {
                 has_columns = true;
                 printer.columns(if segment.is_some() { with_segment(&names) } else { names })?;
             } else if let Some(done) = line.get("progress") {
-                let all = counted(self.connected.ids().len() as u64, "segment");
+                let all = counted(self.connected.ids().len() as u64, "database");
                 printer.screen.progress(&format!("{done} of {all}; Ctrl-C ends the query"));
             } else {
                 end = line;
@@ -98,7 +98,7 @@ impl Shell<'_> {
             let rows = counted(printer.rows, "row");
             printer.end(Some(&match (end["segments"].as_u64(), end["changes"].as_u64()) {
                 (Some(count), _) if !is_single => {
-                    format!("{rows} from {}", counted(count, "segment"))
+                    format!("{rows} from {}", counted(count, "database"))
                 }
                 (_, Some(count)) if 0 < count || !has_columns => {
                     format!("{} changed", counted(count, "row"))
@@ -113,7 +113,7 @@ impl Shell<'_> {
                 "{}{error}",
                 failed["segment"]
                     .as_str()
-                    .map(|id| format!("segment {}: ", printable(id)))
+                    .map(|id| format!("database {}: ", printable(id)))
                     .unwrap_or_default()
             );
         }

@@ -32,7 +32,7 @@ const TRIES: usize = 3;
 
 fn unwritable(error: io::Error) -> Failure {
     Failure::unavailable(format!(
-        "cannot keep a copy of the segment: {error}; TMPDIR names the folder for it"
+        "cannot keep a copy of the database: {error}; TMPDIR names the folder for it"
     ))
 }
 
@@ -70,7 +70,7 @@ impl Shell<'_> {
                 }
             }
         }
-        let text = "this transaction runs on a copy of the segment, which others kept changing; \
+        let text = "this transaction runs on a copy of the database, which others kept changing; \
                     nothing was stored, so repeat it when they have stopped";
         Err(Failure::new(ErrorKind::Conflict, text).into())
     }
@@ -83,7 +83,7 @@ impl Shell<'_> {
         };
         let version = response.headers().get(ETAG).cloned();
         let version = version.ok_or_else(|| {
-            Failure::unavailable("the segment came without its ETag; check --url")
+            Failure::unavailable("the database came without its ETag; check --url")
         })?;
         while let Some(piece) = self.server.piece(&mut response)? {
             file.write_all(&piece).map_err(unwritable)?;
