@@ -91,21 +91,33 @@ class Programs(unittest.TestCase):
                     self.assertEqual(self.shell(f"node {program} {url}"), "ok")
 
     def test_readme(self):
-        """The reader has no package.json, and only the packages that the README installs."""
+        """Pastes each block of commands, and compares its output with the block of text below it."""
+        self.follow("README.md")
+        text = (ROOT / "README.md").read_text("utf-8").replace(":8080", f":{PORT}")
+        start, *examples = re.findall(r"(?ms)^```sh\n(.*?)\n```\n(?:\n```text\n(.*?)\n```$)?", text)
+        # This test already has a cluster. That of the tutorial runs `tako cluster` without options.
+        self.assertEqual(start, ("cargo run --release -- cluster", ""))
+        self.assertTrue(examples)
+        # Newer releases of Node guess whether a file is a module; older ones do not.
+        options = "export NODE_OPTIONS=--no-experimental-detect-module\n"
+        for block, shown in examples:
+            commands = block
+            if install := re.match(r"npm install --silent (.*)\n", block):
+                self.install_only(install[1].split())
+                commands = block[install.end() :]
+            self.assertEqual(self.shell(options + commands), shown)
+
+    def install_only(self, packages: list[str]) -> None:
+        """Stands in for `npm install`, which needs the network. The reader has no other packages."""
         modules, installed = self.folder / "node_modules", TOOLS / "sql/node/node_modules"
         modules.unlink()
-        self.follow("README.md")
-        lines = re.search(r"(?m)^npm install (.*)\n(node .*?) +# (.*)$", (ROOT / "README.md").read_text("utf-8"))
-        self.assertTrue(lines, "the README must say how to install and run its program")
-        for name in lines[1].split():
+        for name in packages:
             # A copy, because a link would also find the packages beside its target.
             shutil.copytree(installed / name, modules / name)
             for needed in json.loads((modules / name / "package.json").read_text()).get("dependencies", []):
                 if not (modules / needed).exists():
                     (modules / needed).parent.mkdir(exist_ok=True)
                     (modules / needed).symlink_to(installed / needed)
-        # Newer releases of Node guess whether a file is a module; older ones do not.
-        self.assertEqual(self.shell(f"NODE_OPTIONS=--no-experimental-detect-module {lines[2]}"), lines[3])
 
     def test_typescript(self):
         self.follow("docs/guides/typescript.md")
