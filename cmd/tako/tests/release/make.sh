@@ -5,7 +5,10 @@
 #   make.sh PROGRAM NAME    with the program of the release, such as NAME=4ef743b
 #
 # A release with SQL also gets segments, and two nodes that join. One with the log instead gets a past:
-# marks, times and a cursor, which are kept in the folder `past`.
+# marks, times and a cursor, which are kept in the folder `past`. From 0.3.0 on, it also gets shards, a vector
+# index, a purge, a revert, and a backup with writes from the log.
+#
+# Not here: the setting `files`, whose URL would name a folder of this machine. flatbuf/codec/golden has such heads.
 set -eu
 program=$(realpath "$1")
 out=$(realpath "$(dirname "$0")")/$2.tar.gz
@@ -27,6 +30,8 @@ if "$program" ctl revert --help > /dev/null 2>&1; then
 segment_history: 18250d
 changes: 18250d'
 fi
+has_shards=yes
+case $("$program" --version) in 'tako 0.'[12].*) has_shards='' ;; esac
 cat > cluster.yaml << YAML
 $settings
 active_deployment: d
@@ -77,6 +82,21 @@ for n in 1 2 3 4; do
 done
 sql gone 'CREATE TABLE t (x)'
 [ -z "$has_sql" ] || curl -sSf -o answer -X DELETE "$at/segments/gone"
+if [ -n "$has_shards" ]; then
+    # 68 MB, which VACUUM writes as two shards. Zeros keep the archive small.
+    sql large 'CREATE TABLE t (id INTEGER PRIMARY KEY, x)'
+    for _ in $(seq 17); do
+        sql large 'WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < 40)
+            INSERT INTO t (x) SELECT zeroblob(100000) FROM c'
+    done
+    sql large VACUUM
+    sql large "UPDATE t SET x = 'above the shards' WHERE id IN (1, 680)"
+    sql vectors "CREATE TABLE t (x F32_BLOB(2)); CREATE INDEX near ON t (libsql_vector_idx(x));
+        INSERT INTO t VALUES (vector32('[1, 0]')), (vector32('[0, 1]'))"
+    sql purged 'CREATE TABLE t (x)'
+    curl -sSf -o answer -X DELETE "$at/segments/purged?purge"
+    put values/reverted first
+fi
 # Until steps or flushes have brought all of it into the store.
 sleep 5
 keep_time() { # NAME
@@ -104,6 +124,12 @@ if [ -n "$settings" ]; then
     put values/past/logged 'only in the log'
     sql diary "UPDATE t SET x = 'logged'"
     keep_time logged
+fi
+if [ -n "$has_shards" ]; then
+    put values/reverted mistake
+    keep_time mistake
+    "$program" ctl revert --key reverted --at "$(cat past/first)" --store var/store -c 127.0.0.1:27400
+    "$program" ctl backup create logged --no-step --store var/store -c 127.0.0.1:27400
 fi
 put values/rewritten new
 for n in 1 2 3 4 5 6 7 8; do put "values/open-$n" "open $n"; done
