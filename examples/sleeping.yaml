@@ -1,5 +1,5 @@
 # A cluster without fixed nodes. It sleeps until one joins: tako node --join localhost:17400
-# docs/operating/scaling.md has a whole run.
+# docs/operating/scaling.md has a complete example.
 active_deployment: fleet
 coordinators:
     c1: [localhost, 17400]

@@ -91,7 +91,7 @@ tests:
             alertname: TakoMigrationStands
             exp_alerts:
                 - exp_labels: {instance: n1}
-                  exp_annotations: {summary: "a migration has run for an hour: see tako migrate status"}
+                  exp_annotations: {summary: "a move to another layout has run for an hour: see tako migrate status"}
     - interval: 1m
       input_series:
           - {series: 'tako_migration{instance="n1"}', values: '1x59 0x60'}
@@ -107,7 +107,7 @@ tests:
             alertname: TakoSnapshotsOld
             exp_alerts:
                 - exp_labels: {instance: n1}
-                  exp_annotations: {summary: "a partition of n1 has had no snapshot step for 6m 40s"}
+                  exp_annotations: {summary: "a partition of n1 has writes that have waited for the object store for 6m 40s"}
     - interval: 1m
       input_series:
           - {series: 'tako_snapshot_age_seconds{instance="n1"}', values: '12x10'}
@@ -123,7 +123,7 @@ tests:
             alertname: TakoReplicaBehind
             exp_alerts:
                 - exp_labels: {node: n2}
-                  exp_annotations: {summary: "n2 reads a snapshot that is 12 steps old: see its log"}
+                  exp_annotations: {summary: "n2 is 12 snapshots behind the newest: see its log"}
     - interval: 1m
       input_series:
           - {series: 'tako_peer_steps_behind{instance="p1",node="n2"}', values: '1x20'}
@@ -205,7 +205,7 @@ tests:
             alertname: TakoNoSteps
             exp_alerts:
                 - exp_labels: {instance: n1}
-                  exp_annotations: {summary: "n1 cannot write snapshot steps: check the object store"}
+                  exp_annotations: {summary: "n1 cannot write snapshots: check the object store"}
     - interval: 1m
       input_series:
           - {series: 'tako_uncovered_records{instance="n1"}', values: '5x20'}
@@ -317,7 +317,7 @@ tests:
             alertname: TakoNotWhole
             exp_alerts:
                 - exp_labels: {}
-                  exp_annotations: {summary: "the cluster is not whole: tako ctl status names the cause"}
+                  exp_annotations: {summary: "the cluster is not healthy: tako ctl status names the cause"}
     - interval: 1m
       input_series:
           - {series: 'tako_whole{instance="n1"}', values: '0x5 1x15'}

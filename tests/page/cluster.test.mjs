@@ -52,7 +52,7 @@ test('nodes are listed, and a chart tells earlier moments by arrow keys', async 
   await nodes.sees('4 of 4 serving');
   await hasLine(nodes, 'Requests', 'read');
   await hasLine(nodes, 'Answered from memory', 'memory');
-  await hasLine(nodes, 'Snapshot age', 'age');
+  await hasLine(nodes, 'Upload lag', 'age');
   await nodes.look('nodes');
   await nodes.page.focus('#charts figure > svg');
   await nodes.page.keyboard.press('ArrowLeft');
@@ -96,14 +96,14 @@ test('a move is shown phase by phase with both rings, while a hidden tab does no
   const before = polls();
   await nodes.go('nodes');
   await cluster.run('tako migrate start --to next.yaml');
-  await nodes.sees('From local to next; step 2 of 4');
+  await nodes.sees('From local to next; phase 2 of 4');
   await nodes.sees('new nodes serving4 of 4');
   const colours = () => nodes.page.$$eval('#ring .arc', (arcs) => arcs.map((arc) => arc.style.cssText).join());
   const local = await colours();
   await nodes.page.selectOption('#layout', 'next');
   assert.notEqual(await colours(), local);
   await cluster.run('tako migrate promote --wait');
-  await nodes.sees(/past the barrier([1-9]\d*) of \1$/, '#move-facts');
+  await nodes.sees(/ready on new nodes([1-9]\d*) of \1$/, '#move-facts');
   await nodes.look('nodes-move');
   await cluster.run('tako migrate finish --wait');
   await nodes.page.waitForSelector('#move', { state: 'hidden' });

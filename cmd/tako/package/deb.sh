@@ -74,11 +74,11 @@ Priority: optional
 Depends: libc6 (>= $libc), libgcc-s1
 Recommends: systemd | systemd-standalone-sysusers
 Installed-Size: $installed
-Description: distributed key-value store backed by object storage
+Description: distributed store for values and SQLite databases on object storage
  Nodes journal every write, serve hot data from memory and local disks,
  and continuously copy it to an S3-compatible object store that all share.
  A node is replaced in seconds, whatever the size of the data. Clients
- use HTTP or the memcached protocols.
+ use HTTP, the memcached protocols, or the drivers of libSQL.
 END
 cat > "$tree/DEBIAN/postinst" << 'END'
 #!/bin/sh

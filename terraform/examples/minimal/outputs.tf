@@ -41,7 +41,7 @@ output "certificate_names" {
 }
 
 output "estimate" {
-  description = "Estimates: costs, shares of the buckets, replicas, budgets, and how long the object store may be unavailable."
+  description = "Estimates: costs, shares of the node groups, replicas, budgets, and how long the object store may be unavailable."
   value       = module.tako.estimate
 }
 

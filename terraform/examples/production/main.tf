@@ -1,10 +1,10 @@
-# A cluster for production: four buckets of three nodes in three zones, and three coordinators. The
+# A cluster for production: four groups of three nodes in three zones, and three coordinators. The
 # number of proxies follows the load. It also has memcached, backups, telemetry, and one KMS key for all
 # encrypted data.
 #
-# Owns: the layout and the key. Each bucket has a node in each zone, and each key is in one bucket. So
-# there are three replicas of it, each in another zone. The keys are divided among the buckets: a fifth
-# bucket adds a quarter to the capacity.
+# Owns: the layout and the key. Each node group (an entry of `buckets`) has a node in each zone, and
+# each key is in one group. So there are three replicas of it, each in another zone. The keys are divided
+# among the groups: a fifth group adds a quarter to the capacity.
 
 data "aws_availability_zones" "region" {
   filter {

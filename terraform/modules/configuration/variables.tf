@@ -1,7 +1,7 @@
 # Inputs of the configuration module. The sizing module computes the layout, the names and the budgets.
 
 variable "deployment" {
-  description = "Name of the deployment. A change of nodes, buckets, weights or levels needs a new name, because tako migrate moves data from the active deployment to one with another name."
+  description = "Name of the layout. A change of nodes, node groups, weights or levels needs a new name, because tako migrate moves data from the active layout to one with another name."
   type        = string
 
   validation {
@@ -26,13 +26,13 @@ variable "nodes" {
 }
 
 variable "weights" {
-  description = "Weights of the buckets."
+  description = "Weights of the node groups."
   type        = map(number)
   default     = {}
 }
 
 variable "buckets_per_key" {
-  description = "Number of buckets that store each key."
+  description = "Number of node groups that store each key."
   type        = number
 }
 

@@ -6,7 +6,7 @@ output "domain" {
 }
 
 output "nodes" {
-  description = "Nodes by id: bucket, instance_type, zone, host."
+  description = "Nodes by id: bucket (the node group), instance_type, zone, host."
   value       = local.nodes
 }
 
@@ -26,17 +26,17 @@ output "budgets" {
 }
 
 output "replicas" {
-  description = "Number of nodes that hold a partition: min and max over all choices of buckets."
+  description = "Number of nodes that hold a partition: min and max over all choices of node groups."
   value       = local.replicas
 }
 
 output "shares" {
-  description = "The fair share of each bucket, in partitions."
+  description = "The fair share of each node group, in partitions."
   value       = local.shares
 }
 
 output "partitions_advised" {
-  description = "Number of partitions that keeps every bucket within 10% of its fair share."
+  description = "Number of partitions that keeps every node group within 10% of its fair share."
   value       = local.partitions_advised
 }
 

@@ -13,7 +13,7 @@ variable "cluster" {
 }
 
 variable "buckets" {
-  description = "Tako's buckets, each a group of nodes of one instance type that hold the same partitions. Each node has a fixed zone, because a new zone means a new machine."
+  description = "The node groups. The nodes of a group have one instance type and hold the same partitions. Each node has a fixed zone, because a new zone means a new machine."
   type = map(object({
     instance_type = string
     weight        = optional(number, 1)
@@ -22,14 +22,14 @@ variable "buckets" {
 
   validation {
     condition     = length(var.buckets) > 0 && alltrue([for group in var.buckets : length(group.nodes) > 0])
-    error_message = "buckets must have at least one bucket, and each bucket at least one node."
+    error_message = "buckets must have at least one node group, and each group at least one node."
   }
   validation {
     condition = (
       length(distinct(flatten([for group in var.buckets : keys(group.nodes)]))) ==
       length(flatten([for group in var.buckets : keys(group.nodes)]))
     )
-    error_message = "buckets: the same node id is in two buckets. Give each node its own id."
+    error_message = "buckets: the same node id is in two node groups. Give each node its own id."
   }
   validation {
     condition     = alltrue([for id in flatten([for group in var.buckets : keys(group.nodes)]) : can(regex("^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$", id))])
@@ -55,12 +55,12 @@ variable "coordinators" {
 }
 
 variable "buckets_per_key" {
-  description = "Number of buckets that store each key."
+  description = "Number of node groups that store each key."
   type        = number
 
   validation {
     condition     = 1 <= var.buckets_per_key && var.buckets_per_key <= min(16, length(var.buckets))
-    error_message = "buckets_per_key must be 1 to 16, and at most the number of buckets."
+    error_message = "buckets_per_key must be 1 to 16, and at most the number of node groups."
   }
 }
 
@@ -99,7 +99,7 @@ variable "more_instance_types" {
 }
 
 variable "spot_instance_types" {
-  description = "Further types that nodes of the node group may have."
+  description = "Further types that nodes of the Auto Scaling group (node_group) may have."
   type        = list(string)
   default     = []
 
@@ -109,7 +109,7 @@ variable "spot_instance_types" {
       local.known_types[type].memory_gib >= local.weakest.memory_gib && local.known_types[type].disk_gb >= local.weakest.disk_gb,
       false,
     )])
-    error_message = "node_group.spot_instance_types: each type must be known, have the buckets' architecture, and have at least the memory and disk of their smallest type."
+    error_message = "node_group.spot_instance_types: each type must be known, have the architecture of the nodes in the variable buckets, and have at least the memory and disk of their smallest type."
   }
 }
 

@@ -296,7 +296,7 @@ module "collector" {
 check "partitions" {
   assert {
     condition     = var.partitions >= module.sizing.partitions_advised
-    error_message = "${var.partitions} partitions divide unevenly among ${length(var.buckets)} buckets. If the cluster has never started, set partitions to ${module.sizing.partitions_advised}; later, the number is fixed."
+    error_message = "${var.partitions} partitions divide unevenly among ${length(var.buckets)} node groups. If the cluster has never started, set partitions to ${module.sizing.partitions_advised}; later, the number is fixed."
   }
 }
 

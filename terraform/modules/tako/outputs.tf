@@ -16,7 +16,7 @@ output "coordinators" {
 }
 
 output "nodes" {
-  description = "Nodes by id: bucket, zone, instance id, and place, which is the argument for `tako ctl attach`."
+  description = "Nodes by id: bucket (the node group), zone, instance id, and place, which is the argument for `tako ctl attach`."
   value = {
     for id, node in module.sizing.nodes : id => {
       bucket   = node.bucket
@@ -52,7 +52,7 @@ output "certificate_names" {
 }
 
 output "estimate" {
-  description = "Estimates: costs, shares of the buckets, replicas, budgets, and how long the object store may be unavailable."
+  description = "Estimates: costs, shares of the node groups, replicas, budgets, and how long the object store may be unavailable."
   value = {
     dollars_per_month = module.sizing.dollars_per_month
     outage_seconds    = module.sizing.outage_seconds

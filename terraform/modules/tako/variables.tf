@@ -42,7 +42,7 @@ variable "prefix" {
 # Layout
 
 variable "buckets" {
-  description = "Tako's buckets: groups of nodes of one instance type that hold the same partitions."
+  description = "The node groups. The nodes of a group have one instance type and hold the same partitions."
   type = map(object({
     instance_type = string
     weight        = optional(number, 1)
@@ -51,7 +51,7 @@ variable "buckets" {
 }
 
 variable "node_group" {
-  description = "Up to `max` further nodes that follow the load. With `spot`, they may also have one of `spot_instance_types`. `targets` has the keys cpu, memory, disk, latency and cooldown of `autoscale` (docs/operating/scaling.md)."
+  description = "An Auto Scaling group of up to `max` nodes that follow the load, in addition to the fixed node groups of `buckets`. With `spot`, they may also have one of `spot_instance_types`. `targets` has the keys cpu, memory, disk, latency and cooldown of `autoscale` (docs/operating/scaling.md)."
   type = object({
     instance_type       = string
     max                 = number
@@ -63,7 +63,7 @@ variable "node_group" {
 
   validation {
     condition     = var.node_group == null ? true : contains([for bucket in var.buckets : bucket.instance_type], var.node_group.instance_type)
-    error_message = "node_group.instance_type must be that of a bucket, because all nodes share their budgets and their release."
+    error_message = "node_group.instance_type must be one of the types in the variable buckets, because all nodes share their budgets and their release."
   }
   validation {
     condition     = var.node_group == null ? true : var.node_group.spot || length(var.node_group.spot_instance_types) == 0
@@ -92,7 +92,7 @@ variable "deployment" {
 }
 
 variable "buckets_per_key" {
-  description = "Number of buckets that store each key."
+  description = "Number of node groups that store each key."
   type        = number
   default     = 3
 }

@@ -21,7 +21,7 @@ security: [{}, {bearer: []}, {basic: []}]
 tags:
   - {name: values, description: 'The last write wins, unless it has a condition.'}
   - {name: siblings, description: Values that keep concurrent writes side by side.}
-  - {name: sql, description: 'Segments, which are SQLite databases.'}
+  - {name: sql, description: 'SQLite databases. Routes, options and fields call a database a `segment`.'}
   - {name: libsql, description: 'Hrana, the protocol of the clients of libSQL.'}
   - {name: process}
 
@@ -157,7 +157,7 @@ paths:
         - *prefix
         - {name: cursor, in: query, description: 'That of the last answer. Without one, it means now.', schema: *text}
         - {name: wait, in: query, description: At most 5m., schema: *duration}
-        - {name: segments, in: query, description: Reports segments instead of values., schema: *flag}
+        - {name: segments, in: query, description: Reports databases instead of values., schema: *flag}
         - {name: format, in: query, description: json by default., schema: {type: string, enum: [json, sse]}}
         - {name: access_token, in: query, description: 'The token, for an EventSource, which cannot send headers.', schema: *text}
         - {name: Last-Event-ID, in: header, description: Overrides cursor., schema: *text}
@@ -247,8 +247,8 @@ paths:
       tags: [sql]
       summary: Run a script as one transaction
       parameters:
-        - {name: schema, in: query, description: Creates a missing segment with this schema., schema: *text}
-        - {name: create, in: query, description: False refuses to create a missing segment., schema: *flag}
+        - {name: schema, in: query, description: Creates a missing database with this schema., schema: *text}
+        - {name: create, in: query, description: False refuses to create a missing database., schema: *flag}
         - {name: foreign_keys, in: query, description: True by default., schema: *flag}
         - {name: read, in: query, description: Refuses a script that writes., schema: &switch {enum: ['true']}}
         - &once {name: Idempotency-Key, in: header, description: Runs it once within a day., schema: {type: string, maxLength: 256}}
@@ -275,15 +275,15 @@ paths:
       - {name: match, in: query, description: A regular expression for the ids., schema: *text, example: .}
       - *prefix
       - {name: reduce, in: query, description: A query over the table `results`., schema: *text}
-      - {name: strict, in: query, description: Fails if any segment fails., schema: *flag}
+      - {name: strict, in: query, description: Fails if any database fails., schema: *flag}
       - *format
       - *timeout
       - $ref: '#/components/parameters/at'
-    get: {operationId: querySegments, tags: [sql], summary: Query many segments, parameters: [*sql], responses: *rows}
+    get: {operationId: querySegments, tags: [sql], summary: Query many databases, parameters: [*sql], responses: *rows}
     post:
       operationId: postSegmentsQuery
       tags: [sql]
-      summary: Query many segments
+      summary: Query many databases
       requestBody:
         required: true
         content:
@@ -299,7 +299,7 @@ paths:
     get:
       operationId: listSegments
       tags: [sql]
-      summary: List segments, or sum them up
+      summary: List databases, or sum them up
       parameters:
         - *prefix
         - *cursor
@@ -334,7 +334,7 @@ paths:
     post:
       operationId: expireHistory
       tags: [sql]
-      summary: Remove the expired history of all segments now
+      summary: Remove the expired history of all databases now
       parameters: [{name: expire, in: query, required: true, schema: *switch}]
       responses:
         '200': {description: Done., content: {application/json: {schema: {type: object, required: [segments], properties: {segments: *count}}}}}
@@ -344,7 +344,7 @@ paths:
     get:
       operationId: getSegment
       tags: [sql]
-      summary: Download a segment as an SQLite file, or list its history
+      summary: Download a database as an SQLite file, or list its history
       parameters:
         - $ref: '#/components/parameters/at'
         - $ref: '#/components/parameters/range'
@@ -379,9 +379,9 @@ paths:
     put:
       operationId: putSegment
       tags: [sql]
-      summary: Replace a segment by an SQLite file or an empty database, or make it as a branch
+      summary: Replace a database by an SQLite file, empty it, or create it as a branch
       parameters:
-        - {name: from, in: query, description: The segment to copy. The request has no body then., schema: *name}
+        - {name: from, in: query, description: The database to copy. The request has no body then., schema: *name}
         - $ref: '#/components/parameters/at'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -411,7 +411,7 @@ paths:
         - {name: restore, in: query, description: Makes the content of `at` the present., schema: *switch}
         - $ref: '#/components/parameters/at'
         - {name: mark, in: query, description: A name for the present content., schema: *name}
-        - {name: promote, in: query, description: Writes the segment to the store as a plain file., schema: *switch}
+        - {name: promote, in: query, description: Writes the database to the store as a plain file., schema: *switch}
         - {name: release, in: query, schema: *switch}
         - *once
         - $ref: '#/components/parameters/ifMatch'
@@ -440,7 +440,7 @@ paths:
     delete:
       operationId: deleteSegment
       tags: [sql]
-      summary: Delete a segment
+      summary: Delete a database
       parameters:
         - {name: purge, in: query, description: Also its history., schema: *flag}
         - $ref: '#/components/parameters/ifMatch'
@@ -488,7 +488,7 @@ paths:
     post:
       operationId: orderFiles
       tags: [sql]
-      summary: Scan now, or let one file replace its segment
+      summary: Scan now, or let one file replace its database
       parameters: [{name: scan, in: query, schema: *switch}, {name: take, in: query, description: The path of the file., schema: *text}]
       responses: *files
 
@@ -623,8 +623,8 @@ components:
         rows: {type: array, items: *row, description: 'A blob is {"base64": …}.'}
         changes: *count
         last_insert_rowid: {type: integer}
-        segments: {type: integer, description: 'Of a query on many segments, the number that answered.'}
-        failures: {type: integer, description: The number of segments whose rows are missing.}
+        segments: {type: integer, description: 'Of a query on many databases, the number that answered.'}
+        failures: {type: integer, description: The number of databases whose rows are missing.}
         failed: {type: array, items: {type: object, required: [segment, error], properties: {segment: *text, error: *text}}}
     Problem:
       type: object

@@ -22,7 +22,7 @@ groups:
             # Also for troubles without an alarm of their own, such as broken links and missing copies.
             expr: min(tako_whole unless on (instance) tako_asleep == 1) == 0
             for: 10m
-            annotations: {summary: "the cluster is not whole: tako ctl status names the cause"}
+            annotations: {summary: "the cluster is not healthy: tako ctl status names the cause"}
           - alert: TakoWritesUnstored
             # For the default snapshot interval of 10 s. A loss of two disks would cost these writes.
             expr: max(tako_unstored_age_seconds) > 60
@@ -43,7 +43,7 @@ groups:
             # For the default snapshot interval of 10 s. The object store does not answer, or refuses requests.
             expr: min_over_time(tako_uncovered_records[5m]) > 0 and rate(tako_steps_total[5m]) == 0 and on (instance) rate(tako_steps_failed_total[5m]) > 0
             for: 2m
-            annotations: {summary: "{{ $labels.instance }} cannot write snapshot steps: check the object store"}
+            annotations: {summary: "{{ $labels.instance }} cannot write snapshots: check the object store"}
           - alert: TakoRequestsFail
             expr: sum by (instance) (rate(tako_requests_failed_total[5m])) > 0.1
             for: 5m
@@ -61,19 +61,19 @@ groups:
             annotations: {summary: "the cache of {{ $labels.instance }} held a stale record: report this bug"}
           - alert: TakoMigrationStands
             expr: min_over_time(tako_migration[1h]) == 1
-            annotations: {summary: "a migration has run for an hour: see tako migrate status"}
+            annotations: {summary: "a move to another layout has run for an hour: see tako migrate status"}
           - alert: TakoSnapshotsOld
-            # 30 intervals of 10 s. Records without a step are only on the nodes' disks.
+            # 30 intervals of 10 s. Until they are in the object store, writes are only on the nodes' disks.
             expr: tako_snapshot_age_seconds > 300
             for: 1m
-            annotations: {summary: "a partition of {{ $labels.instance }} has had no snapshot step for {{ $value | humanizeDuration }}"}
+            annotations: {summary: "a partition of {{ $labels.instance }} has writes that have waited for the object store for {{ $value | humanizeDuration }}"}
           - alert: TakoReplicaBehind
-            # A replica opens each new step. One that is behind reads an old snapshot and a long tail.
+            # A replica opens each new snapshot. One that is behind must keep all later writes in its journal.
             expr: max by (node) (tako_peer_steps_behind) > 5
             for: 5m
-            annotations: {summary: "{{ $labels.node }} reads a snapshot that is {{ $value }} steps old: see its log"}
+            annotations: {summary: "{{ $labels.node }} is {{ $value }} snapshots behind the newest: see its log"}
           - alert: TakoCompactionBehind
-            # Compaction begins at 24 tables. It may take ten minutes, during which 60 steps add more tables.
+            # Compaction begins at 24 tables. It may take ten minutes, during which up to 60 snapshots add more tables.
             expr: tako_snapshot_tables > 100
             for: 15m
             annotations: {summary: "reads at {{ $labels.instance }} search up to {{ $value }} tables: compaction fails or is too slow"}
@@ -87,7 +87,7 @@ groups:
             for: 5m
             annotations: {summary: "{{ $labels.instance }} reports a problem ({{ $labels.source }}): see its GET /status"}
           - alert: TakoNodeReplaced
-            # The cluster is whole again, so no other alarm shows the loss.
+            # The cluster is healthy again, so no other alarm shows the loss.
             expr: max(tako_replaced_nodes) > 0
             for: 15m
             annotations: {summary: "A node is replaced: start it again, or detach it"}

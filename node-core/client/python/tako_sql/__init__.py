@@ -1,4 +1,4 @@
-"""The Python DB-API (PEP 249) for Tako's segments, over HTTP. docs/guides/python-scripts.md is the manual.
+"""The Python DB-API (PEP 249) for Tako's databases, over HTTP. docs/reference/python.md is the manual.
 
 Each `execute` and each `executemany` is one transaction, which is committed when the call returns.
 `tako_sql.db` has transactions that stay open.
@@ -67,7 +67,7 @@ def TimeFromTicks(ticks: float) -> datetime.time:
 
 
 class Connection:
-    """One segment, or all whose ids match. `schema` creates a missing segment.
+    """The database with the id `segment`, or all whose ids match. `schema` creates a missing database.
 
     `foreign_keys` says whether they are enforced. `PRAGMA foreign_keys` changes it, as does the attribute.
     """
@@ -85,7 +85,7 @@ class Connection:
         foreign_keys: bool = True,
     ) -> None:
         if (segment is None) == (match is None):
-            raise InterfaceError("give either a segment or match=REGEX")
+            raise InterfaceError("give either the id of a database or match=REGEX")
         self._link = Link(url, token, cafile, timeout)
         options = {"schema": schema} if match is None else {"match": match, "strict": ""}
         query = "&".join(f"{name}={_escaped(value)}" for name, value in options.items() if value is not None)
@@ -183,7 +183,7 @@ class Cursor:
         self._is_closed = False
 
     def execute(self, sql: str, parameters: Parameters = (), *, reduce: str | None = None) -> Cursor:
-        """Runs one or more statements. On many segments, `reduce` then runs on the table `results`."""
+        """Runs one or more statements. On many databases, `reduce` then runs on the table `results`."""
         if self._is_closed:
             raise InterfaceError("the cursor is closed")
         self.description, self.rowcount = None, -1

@@ -32,7 +32,7 @@ class DataError(DatabaseError, sqlite3.DataError):
 
 
 class OperationalError(DatabaseError, sqlite3.OperationalError):
-    """The cluster is unavailable, refuses the token, or has no such segment."""
+    """The cluster is unavailable, refuses the token, or has no such database."""
 
 
 class IntegrityError(DatabaseError, sqlite3.IntegrityError):
@@ -42,7 +42,7 @@ class IntegrityError(DatabaseError, sqlite3.IntegrityError):
 
 
 class InternalError(DatabaseError, sqlite3.InternalError):
-    """The segment is damaged, or the script crashed SQLite."""
+    """The database is damaged, or the script crashed SQLite."""
 
 
 class ProgrammingError(DatabaseError, sqlite3.ProgrammingError):

@@ -21,10 +21,10 @@ PAUSES = (0, 0.1, 0.5, 2)
 
 
 class Unanswered(Exception):
-    """A request got no whole answer. `may_have_arrived` is false if there was no connection to send it on."""
+    """A request got no complete answer. `may_have_arrived` is false if there was no connection to send it on."""
 
     def __init__(self, server: str, reason: Exception, *, may_have_arrived: bool) -> None:
-        super().__init__(f"no whole answer from {server}: {reason!r}")
+        super().__init__(f"no complete answer from {server}: {reason!r}")
         self.reason = reason
         self.may_have_arrived = may_have_arrived
 

@@ -1,6 +1,6 @@
 """Lets SQLAlchemy's `create_async_engine` use `sqlite+tako://`. Each connection has a thread for its requests.
 
-The threads of a shared pool could all wait for the turn, while its holder waits for a thread.
+The threads of a shared pool could all wait for the write lock, while its holder waits for a thread.
 """
 
 # mypy: allow-untyped-calls

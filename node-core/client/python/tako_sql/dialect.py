@@ -1,4 +1,4 @@
-"""SQLAlchemy's dialect for `tako://:TOKEN@HOST:PORT/SEGMENT`: SQLite's SQL over this package's DB-API."""
+"""SQLAlchemy's dialect for `tako://:TOKEN@HOST:PORT/DATABASE`: SQLite's SQL over this package's DB-API."""
 
 # mypy: allow-untyped-calls
 from __future__ import annotations

@@ -9,7 +9,9 @@ export const session = { token: null, rights: { scopes: [] } };
 export class Problem extends Error {
   /** @param {number} status @param {string} detail */
   constructor(status, detail) {
-    super(`${detail.charAt(0).toUpperCase()}${detail.slice(1)}${/[.?]$/.test(detail) ? '' : '.'}`);
+    // The error of a query on many databases begins with `segment ID: `, which released shells rely on.
+    const text = detail.replace(/^segment /, 'database ');
+    super(`${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?]$/.test(text) ? '' : '.'}`);
     this.status = status;
   }
 }

@@ -174,7 +174,7 @@ function showMove({ migration, nodes, epoch, process, partitions }, looks) {
     quoted(migration.from),
     ' to ',
     quoted(migration.to),
-    `; step ${at + 1} of ${PHASES.length}: ${migration.phase}.`,
+    `; phase ${at + 1} of ${PHASES.length}: ${migration.phase}.`,
   );
   fill(
     byId('move-phases'),
@@ -203,8 +203,8 @@ function showMove({ migration, nodes, epoch, process, partitions }, looks) {
     ['moving partitions', `${migration.moving} of ${partitions}`],
     ['have this epoch', `${have} of ${nodes.length} nodes`],
     migration.phase === 'leave'
-      ? ['uncovered on old nodes', told.length ? String(uncovered) : DASH]
+      ? ['unstored partitions on old nodes', told.length ? String(uncovered) : DASH]
       : ['new nodes serving', `${up} of ${other.length}`],
-    ['partitions past the barrier', typeof barrier === 'number' ? `${barrier} of ${migration.moving}` : DASH],
+    ['partitions ready on new nodes', typeof barrier === 'number' ? `${barrier} of ${migration.moving}` : DASH],
   ]);
 }

@@ -60,13 +60,13 @@ const charts = {
   }),
   memory: new Chart({
     title: 'Answered from memory',
-    note: 'of the votes of this node',
+    note: 'of the lookups at this node',
     format: share,
     max: 1,
     series: [{ name: 'memory', label: 'index and record cache', of: (point) => point.memory }],
   }),
   votes: new Chart({
-    title: 'Votes',
+    title: 'Lookups',
     note: 'per second, by source of the record',
     format: count,
     series: FROM.map(([name, label]) => ({
@@ -76,15 +76,15 @@ const charts = {
     })),
   }),
   uncovered: new Chart({
-    title: 'Unstored',
-    note: 'not in the object store yet',
+    title: 'Recent writes',
+    note: 'not in a snapshot yet',
     format: bytes,
     base: 1024,
     series: [{ name: 'uncovered', label: 'records', of: (point) => point.uncoveredBytes }],
   }),
   age: new Chart({
-    title: 'Snapshot age',
-    note: 'longest time without a step',
+    title: 'Upload lag',
+    note: 'longest wait for the object store',
     format: seconds,
     series: [{ name: 'age', label: 'oldest partition', of: (point) => point.snapshotAge }],
   }),
@@ -141,8 +141,8 @@ export function showProcess(cluster) {
     const failed = now.journalFailed === 1;
     tiles.push(
       ['From memory', share(last?.memory), `${perSecond(last?.votes?.snapshot)} from snapshots`],
-      ['Unstored', bytes(now.uncoveredBytes), `${count(now.uncoveredRecords)} records`],
-      ['Snapshot age', seconds(now.snapshotAge), `${whole(now.steps)} steps here, ${whole(now.stepsFailed)} failed`],
+      ['Recent writes', bytes(now.uncoveredBytes), `${count(now.uncoveredRecords)} records`],
+      ['Upload lag', seconds(now.snapshotAge), `${whole(now.steps)} snapshots, ${whole(now.stepsFailed)} failed`],
       [
         'Journal',
         failed ? 'failed' : bytes(now.journalBytes),

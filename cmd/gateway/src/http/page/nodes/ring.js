@@ -175,7 +175,7 @@ export class Ring {
       ),
     );
     const held = this.held?.get(p);
-    const own = held ? `Here: step ${held.step}, ${held.uncovered} uncovered.` : '';
+    const own = held ? `This node reads snapshot ${held.step}. Keys written since then: ${held.uncovered}.` : '';
     setNodes(
       this.details,
       el(

@@ -31,7 +31,7 @@ function show() {
     ['Seen from', `${role} ${cluster.process}`],
     ['Up for', seconds(uptime())],
     ['Version', cluster.version],
-    ['Deployment', cluster.active_deployment],
+    ['Layout', cluster.active_deployment],
     ['Consistency', cluster.consistency],
     ['Epoch', String(cluster.epoch), `sha256 ${cluster.sha256}`],
   ]);
