@@ -157,7 +157,7 @@ class ForeignKeys(unittest.TestCase):
 
 class Guide(unittest.TestCase):
     def test_the_examples_print_what_the_guide_shows(self):
-        guide = pathlib.Path(__file__).resolve().parents[3] / "docs/guides/python-scripts.md"
+        guide = pathlib.Path(__file__).resolve().parents[3] / "docs/reference/python.md"
         text = guide.read_text(encoding="utf-8").replace("localhost:8080", ADDRESS)
         # An expected output ends at an empty line.
         text = re.sub(r"(?m)^```$", "", text)
