@@ -22,7 +22,7 @@ from kube import guest, volumes
 from kube.kubelet import Kubelet
 from kube.life import Life
 from kube.services import Services
-from kube.site import ENDPOINT, IMAGE, Site
+from kube.site import ENDPOINT, IMAGE, VERSION, Site
 
 
 def options() -> argparse.Namespace:
@@ -44,11 +44,11 @@ def start_stand_ins(site: Site) -> Kubelet:
     site.use_stand_in_kubectl()
     volumes.provide(site.api)
     Services(site.api)
-    return Kubelet(site.api, {f"{IMAGE}:{tag}": program for tag in ("0.2.0", "next")})
+    return Kubelet(site.api, {f"{IMAGE}:{tag}": program for tag in (VERSION, "next")})
 
 
 def open_shell(site: Site) -> None:
-    print(f"Images: {IMAGE}:0.2.0 and :next. MinIO: {ENDPOINT}, bucket `bucket`, keys {STORE_KEY} {STORE_SECRET}.")
+    print(f"Images: {IMAGE}:{VERSION} and :next. MinIO: {ENDPOINT}, bucket `bucket`, keys {STORE_KEY} {STORE_SECRET}.")
     subprocess.run(["bash"], check=False, cwd=site.home, env=site.variables)
 
 

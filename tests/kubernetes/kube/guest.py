@@ -20,7 +20,7 @@ from kube import volumes
 from kube.clients import Clients
 from kube.control_plane import TOOLS
 from kube.services import Services
-from kube.site import IMAGE, PAGE, Site
+from kube.site import IMAGE, PAGE, VERSION, Site
 
 MACHINE, PODS, PAUSE = "a1", "10.244.0.0/24", "registry.example/pause:1"
 SMALL = "resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 512Mi}}"
@@ -74,8 +74,8 @@ def build_images(program: Path, folder: Path) -> list[Path]:
     build = [*buildah, "build", "--isolation=chroot", "--pull-never"]
     output_of(*build, "--tag", PAUSE, base)
     dockerfile = ROOT / "cmd/tako/package/image/Dockerfile"
-    output_of(*build, "--tag", f"{IMAGE}:0.2.0", f"--build-arg=BASE={PAUSE}", "--file", dockerfile, context)
-    archives = {folder / "pause.tar": PAUSE, folder / "tako.tar": f"{IMAGE}:0.2.0"}
+    output_of(*build, "--tag", f"{IMAGE}:{VERSION}", f"--build-arg=BASE={PAUSE}", "--file", dockerfile, context)
+    archives = {folder / "pause.tar": PAUSE, folder / "tako.tar": f"{IMAGE}:{VERSION}"}
     for archive, name in archives.items():
         output_of(*buildah, "push", name, f"docker-archive:{archive}:{name}")
     return list(archives)
@@ -93,7 +93,7 @@ def start_machine(site: Site, disk: Image) -> Guest:
     guest.run("systemctl restart containerd")
     for archive in build_images(workspace.programs.tako(), workspace.folder / "images"):
         guest.run("ctr --namespace k8s.io images import -", archive.read_bytes())
-    guest.run(f"ctr --namespace k8s.io images tag {IMAGE}:0.2.0 {IMAGE}:next")
+    guest.run(f"ctr --namespace k8s.io images tag {IMAGE}:{VERSION} {IMAGE}:next")
     guest.write("/usr/local/bin/kubelet", TOOLS / "kubelet")
     guest.write("/root/ca.pem", api.tls / "ca.pem")
     guest.write("/root/kubeconfig", api.write_kubeconfig("guest-kubeconfig", "/root/ca.pem"))

@@ -13,7 +13,7 @@ from machines.cluster import manual, say
 
 from kube.clients import Clients
 from kube.kubelet import MACHINES, Kubelet
-from kube.site import CHART, PAGE, Site
+from kube.site import CHART, PAGE, VERSION, Site
 
 # CoreDNS keeps an address for 5 s here.
 QUICK = "nodes: {minReadySeconds: 8}\nproxies: {stopDelaySeconds: 5}"
@@ -216,7 +216,7 @@ class Life:
         rows = self.published()["table"].popitem()[1]
         victim = next(node for row in rows if "tako-node-4" in row for node in row if node != "tako-node-4")
         dead, before = self.hold_down(victim), self.uids()
-        self.site.refused(self.upgrade_command({"image.tag": '"0.2.0"'}), f"{victim} does not answer")
+        self.site.refused(self.upgrade_command({"image.tag": f'"{VERSION}"'}), f"{victim} does not answer")
         expect(self.uids(), before, "the pods after the refused upgrade")
 
         def lags() -> bool:

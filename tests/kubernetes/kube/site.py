@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 from harness import programs
@@ -17,6 +18,8 @@ from machines.network import HOST
 from kube.control_plane import TOOLS, ControlPlane
 
 PAGE, CHART, IMAGE = "kubernetes.md", "cmd/tako/package/helm", "registry.example/tako"
+# The tag of the image in the manual.
+VERSION: str = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 ENDPOINT = f"http://{HOST}:{STORE_PORT}"
 COMMAND_SECONDS_MAX = 1_200
 

@@ -29,10 +29,10 @@ def say(text: str) -> None:
 
 
 def manual(page: str, having: str, replacements: Mapping[str, str] | None = None) -> str:
-    """The one block of shell commands in a page for operators that has this text."""
+    """The one block of shell commands or YAML in a page for operators that has this text."""
     text = (ROOT / "docs/operating" / page).read_text()
     blocks: list[str] = [
-        it for it in re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL) if having in it
+        it for it in re.findall(r"^```(?:sh|yaml)\n(.*?)^```", text, re.MULTILINE | re.DOTALL) if having in it
     ]
     expect(len(blocks), 1, f"blocks with `{having}` in {page}")
     for old, new in (replacements or {}).items():
@@ -65,18 +65,18 @@ class Cluster:
     def set_up(self, package: Path, file_systems: list[str], settings: str = "") -> None:
         """Returns when the cluster is whole. `settings` are further lines for its configuration."""
         tako = self.workspace.programs.tako()
-        secrets = manual("packaging.md", "tako tls create")
+        secrets = manual("deploying.md", "tako tls create")
         output_of("bash", "-ec", f'cd "$0"; tako() {{ "{tako}" "$@"; }}\n{secrets}', self.folder)
         self.start_store()
         on_each(self.guests, lambda guest: self.install(guest, package, file_systems[guest.number - 1]))
         say(f"the package is installed; the data directories are on {', '.join(file_systems)}")
         first, second, _ = self.guests
-        first.write("cluster.yaml", settings + (ROOT / "examples/three-nodes.yaml").read_text())
-        first.run(manual("packaging.md", "--now tako-coordinator"))
+        first.write("cluster.yaml", settings + manual("deploying.md", "deployments:"))
+        first.run(manual("deploying.md", "--now tako-coordinator"))
         for guest in self.guests:
-            own = {"n1": guest.name, "--store": f"--drain-timeout {DRAIN_SECONDS}s --store"}
-            guest.run(manual("packaging.md", "--now tako-node@n1", own))
-        second.run(manual("packaging.md", "--now tako-proxy"))
+            own = {"n1": guest.name, "--coordinator": f"--drain-timeout {DRAIN_SECONDS}s --coordinator"}
+            guest.run(manual("deploying.md", "--now tako-node@n1", own))
+        second.run(manual("deploying.md", "--now tako-proxy"))
         # The operator's own files must outlast a power cut too.
         on_each(self.guests, lambda guest: guest.run("sync"))
         self.wait_until_whole()
@@ -126,7 +126,8 @@ class Cluster:
         guest.write(f"{drop_ins}/drain.conf", f"[Service]\nTimeoutStopSec={DRAIN_SECONDS + 30}\n")
         store = f"AWS_ENDPOINT=https://s3.internal:{STORE_PORT}\nSSL_CERT_FILE=/etc/ssl/store.pem"
         keys = {"KEY_ID=…": f"KEY_ID={STORE_KEY}", "ACCESS_KEY=…": f"ACCESS_KEY={STORE_SECRET}\n{store}"}
-        guest.run(manual("packaging.md", "dpkg -i", keys | {"amd64": guest.image.architecture.name}))
+        # The package may be of the last release, or for another processor.
+        guest.run(re.sub(r"tako_\S+\.deb", package.name, manual("deploying.md", "dpkg -i", keys)))
 
     def shell(self) -> str:
         """The commands that prepare an operator's shell."""
