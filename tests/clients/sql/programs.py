@@ -119,6 +119,9 @@ class Programs(unittest.TestCase):
                     (modules / needed).parent.mkdir(exist_ok=True)
                     (modules / needed).symlink_to(installed / needed)
 
+    def test_applications(self):
+        self.follow("docs/guides/applications.md")
+
     def test_typescript(self):
         self.follow("docs/guides/typescript.md")
         self.shell("sed -i 's/text()/text().notNull()/' schema.js")
