@@ -1,7 +1,7 @@
 """The harness of `loadtest/run`. Each module uses only those above it.
 
     errors        why a measurement ends early
-    figures       medians, ranges and tables
+    figures       medians, ranges and tables; figures as data
     system        what Linux tells about processes and files
     web           HTTP requests
     programs      where Tako, the load examples and the peers are
@@ -12,6 +12,7 @@
     soak          the ledger, faults, samples and verdict of the measurement `soak`
     measurements  one module for each measurement
     options       a measurement's command line
+    publish       the tables and charts of docs/reference/benchmarks.md
     smoke         every measurement once, at a tiny size
     command       the entry
 

@@ -3,8 +3,10 @@
 import json
 import os
 import signal
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +17,7 @@ from harness.workspace import Process, Workspace, free_address, wait
 # Keys of the configuration; see docs/reference/configuration.md.
 Settings = Mapping[str, object]
 HURRIED: Settings = {"snapshot": {"interval": "1s"}, "step_interval": "off"}
+WITHOUT_STEPS: Settings = {"journal": {"disk": "4GiB"}, "snapshot": {"interval": "1h", "bytes": "900MiB"}}
 
 
 @dataclass(frozen=True)
@@ -60,6 +63,31 @@ def wait_for_steps(nodes: Sequence[Address]) -> None:
     wait("the steps", lambda: metric_sum(nodes, "tako_uncovered_records") == 0, seconds_max=900, every=0.2)
 
 
+def request_steps(
+    workspace: Workspace,
+    coordinator: Address,
+    nodes: Sequence[Address],
+    variables: Mapping[str, str] | None = None,
+) -> None:
+    """Brings all records into snapshots at once. A backup asks for steps; it is deleted, to keep no files.
+
+    The command opens the store itself, so it needs the `variables` that lead the nodes there.
+    """
+
+    def are_covered() -> bool:
+        name = f"step-{time.time_ns()}"
+        for verb in ("create", "delete"):
+            command = [workspace.programs.tako(), "ctl", "backup", verb, name, "--coordinator", coordinator]
+            process = workspace.start("backup", *command, variables=variables)
+            if code := process.child.wait():
+                raise process.failure(f"exit code {code}")
+        # The other replicas learn of a step a moment later.
+        time.sleep(0.5)
+        return metric_sum(nodes, "tako_uncovered_records") == 0
+
+    wait("the requested steps", are_covered, seconds_max=900, every=1)
+
+
 class SingleNode:
     """A running node that is the whole cluster, without a coordinator."""
 
@@ -78,9 +106,16 @@ class SingleNode:
         self.http, self.var = node.http, workspace.folder / name
         self.file = configure(workspace, name, {**settings, "deployments": {"d": deployment([node])}})
         command = [*(program or [workspace.programs.tako()]), "node", "--id", node.id, "--config", self.file]
-        self.process = workspace.start(name, *command, "--var", self.var, *options, variables=variables)
+        self.node = node
+        self.launch = partial(
+            workspace.start, name, *command, "--var", self.var, *options, variables=variables
+        )
+        self.start()
+
+    def start(self) -> None:
+        self.process = self.launch()
         self.process.wait_for_answer(self.http, "/readyz")
-        self.process.wait_until("it serves", node.serves)
+        self.process.wait_until("it serves", self.node.serves)
         self.process.wait_for_port(self.memcached)
 
 
@@ -118,6 +153,9 @@ class Cluster:
     def restart(self) -> None:
         self.process.stop()
         self.start()
+
+    def request_steps(self) -> None:
+        request_steps(self.workspace, self.coordinator, self.http, self.variables)
 
     @property
     def http(self) -> list[Address]:

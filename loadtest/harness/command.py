@@ -5,7 +5,9 @@ Exit codes: 1 a wrong answer or another failure, 2 a wrong option, 3 a missing p
 """
 
 import argparse
+import dataclasses
 import io
+import json
 import os
 import signal
 import sys
@@ -17,9 +19,10 @@ from harness.errors import Failure
 from harness.measurements import MEASUREMENTS
 from harness.options import add_options, read_options
 from harness.programs import PROFILE, Programs
+from harness.publish import command as publish
 from harness.workspace import Workspace
 
-COMMANDS = {**MEASUREMENTS, "smoke": smoke}
+COMMANDS = {**MEASUREMENTS, "publish": publish, "smoke": smoke}
 
 
 def make_parser() -> argparse.ArgumentParser:
@@ -48,6 +51,9 @@ def make_parser() -> argparse.ArgumentParser:
             metavar="FOLDER",
             help="the built loadtest/examples (default: such a build)",
         )
+        common.add_argument(
+            "--figures", type=Path, metavar="FILE", help="write the figures that `publish` uses, as JSON"
+        )
         common.add_argument("--hurry", action="store_true", help="hardly wait for rest; figures mean nothing")
     return parser
 
@@ -63,8 +69,12 @@ def main(arguments: Sequence[str]) -> int:
         signal.signal(number, lambda received, _: sys.exit(128 + received))
     try:
         with Workspace(Programs(parsed.tako, parsed.examples), parsed.hurry) as workspace:
-            workspace.programs.tako()
+            # `publish` can list and draw without the program.
+            if module is not publish:
+                workspace.programs.tako()
             module.measure(workspace, read_options(parsed, module.Options))
+            if parsed.figures:
+                parsed.figures.write_text(json.dumps(dataclasses.asdict(workspace.figures)))
     except (Failure, OSError) as error:
         print(f"loadtest/run {parsed.command}: {error}", file=sys.stderr)
         return error.exit_code if isinstance(error, Failure) else 1

@@ -1,8 +1,35 @@
-"""Times, percentiles, ranges and tables."""
+"""Times, percentiles, ranges and tables, and the figures that a measurement hands over as data."""
 
 import statistics
 import time
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True)
+class Figures:
+    """What `--figures` writes. Each subject has named quantities, with one value for each round."""
+
+    subjects: dict[str, dict[str, list[float]]] = field(default_factory=dict)
+    # The versions of other programs that were measured, by name.
+    versions: dict[str, str] = field(default_factory=dict)
+
+    def note(self, subject: str, **quantities: float | Sequence[float]) -> None:
+        """Adds one round, or several. A quantity's name says its unit; a `rate` is per second."""
+        for name, found in quantities.items():
+            rounds = self.subjects.setdefault(subject, {}).setdefault(name, [])
+            rounds += (round(it, 6) for it in (found if isinstance(found, Sequence) else [found]))
+
+    def median(self, subject: str, quantity: str) -> float:
+        return statistics.median(self.subjects[subject][quantity])
+
+    def ratio(self, own: str, other: str, quantity: str = "rate") -> float:
+        """The median of the ratios within each round."""
+        return statistics.median(ratios(self.subjects[own][quantity], self.subjects[other][quantity]))
+
+    def below(self, prefix: str) -> list[str]:
+        """The rest of each subject that begins with the prefix."""
+        return [it.removeprefix(prefix) for it in self.subjects if it.startswith(prefix)]
 
 
 def timed(work: Callable[[], object]) -> float:

@@ -60,11 +60,22 @@ def server(name: str, protocol: str, *addresses: Address) -> str:
     return f"{name}={protocol}://{','.join(map(str, addresses))}"
 
 
+def read_table(table: str) -> dict[str, dict[str, float]]:
+    """The medians that `compare` prints for each server. `ratio` is the first server's rate over its own."""
+    servers = {}
+    for line in table.splitlines()[2:]:
+        name, *cells = (it.strip() for it in line.split("|")[1:-1])
+        numbers = [float(it.split()[0]) if it else 1 for it in cells]
+        servers[name] = dict(zip(("rate", "p50_ms", "p99_ms", "ratio"), numbers, strict=True))
+    return servers
+
+
 class Compare:
     """loadtest/examples/compare, which puts one load on several servers in turn, and checks each answer."""
 
     def __init__(self, workspace: Workspace, rounds: int = 1, seconds: float = 1) -> None:
         self.program = workspace.programs.example("compare")
+        self.figures = workspace.figures
         self.length = ["--rounds", rounds, "--seconds", seconds]
 
     def run(self, what: str, servers: Sequence[str], *options: object) -> str:
@@ -72,14 +83,21 @@ class Compare:
 
     def rate(self, what: str, target: str, *options: object) -> float:
         """Requests a second."""
-        return float(self.run(what, [target], *options).splitlines()[-1].split("|")[2])
+        return next(iter(read_table(self.run(what, [target], *options)).values()))["rate"]
 
     def print_table(self, title: str, what: str, servers: Sequence[str], *options: object) -> None:
-        """Prints each round to standard error, and then their medians. Above a ratio of 1, the first wins."""
+        """Prints each round to standard error, and then their medians. Above a ratio of 1, the first wins.
+
+        The figures are noted as `TITLE: SERVER`.
+        """
         print(f"\n{title}\n")
         command = [self.program, what, *self.length, *options, *servers]
-        if subprocess.run(list(map(str, command)), check=False).returncode:
+        done = subprocess.run(list(map(str, command)), check=False, stdout=subprocess.PIPE, text=True)
+        if done.returncode:
             raise Failure(f"the load failed: {title}")
+        print(done.stdout, end="")
+        for name, quantities in read_table(done.stdout).items():
+            self.figures.note(f"{title}: {name}", **quantities)
 
 
 @dataclass(frozen=True)

@@ -93,6 +93,7 @@ class ClusterOverMinio:
                 ended.set()
         mib, process = watching.result()
         print(f"{name}: {seconds:.1f} s; at most {mib:.0f} MiB, on {process}", flush=True)
+        self.workspace.figures.note(name, seconds=seconds, peak_mib=mib)
         self.expect_all_running()
         if mib > 1.25 * self.memory_mib:
             raise Failure(f"{process} took more than a quarter above its {self.memory_mib} MiB")

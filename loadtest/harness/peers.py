@@ -29,6 +29,7 @@ def listening(process: Process, address: Address) -> Peer:
 
 
 def memcached(workspace: Workspace) -> Peer:
+    workspace.figures.versions["memcached"] = programs.version_of("memcached", "--version")
     address = free_address()
     options = ["-l", address.host, "-p", address.port, "-U", 0, "-t", 2, "-m", 256]
     user = ["-u", UNPRIVILEGED] if UNPRIVILEGED else []
@@ -37,6 +38,7 @@ def memcached(workspace: Workspace) -> Peer:
 
 def redis(workspace: Workspace, syncs: bool = False) -> Peer:
     """Unless it syncs each write, it writes no file."""
+    workspace.figures.versions["redis"] = programs.version_of("redis-server", "--version")
     address = free_address()
     options = ["--bind", address.host, "--port", address.port, "--dir", workspace.temporary_folder()]
     append = ["--appendonly", "yes", "--appendfsync", "always"] if syncs else ["--appendonly", "no"]
@@ -51,6 +53,7 @@ def least(workspace: Workspace, *options: str) -> Peer:
 
 
 def etcd(workspace: Workspace, count: int) -> list[Address]:
+    workspace.figures.versions["etcd"] = programs.version_of("etcd", "--version")
     clients, members = ([free_address() for _ in range(count)] for _ in range(2))
     everyone = ",".join(f"etcd{at}={member.url}" for at, member in enumerate(members))
     processes = []
@@ -89,12 +92,17 @@ class Postgresql:
         return programs.output_of(self.programs / name, *place, *options, user=user).stdout
 
 
+def pgbench() -> Path | None:
+    return max(Path("/usr/lib/postgresql").glob("*/bin/pgbench"), default=None)
+
+
 def postgresql(workspace: Workspace) -> Postgresql | None:
     """Starts a primary with a synchronous standby, or says why it cannot."""
-    found = max(Path("/usr/lib/postgresql").glob("*/bin/pgbench"), default=None)
+    found = pgbench()
     if not found:
         programs.skip("PostgreSQL", "it is not in /usr/lib/postgresql; install Debian's postgresql")
         return None
+    workspace.figures.versions["PostgreSQL"] = programs.version_of(found, "--version")
     primary, folder = Postgresql(found.parent, free_address()), workspace.temporary_folder()
     if UNPRIVILEGED:
         shutil.chown(folder, UNPRIVILEGED)

@@ -2,6 +2,7 @@
 
 import functools
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -61,8 +62,19 @@ class Programs:
 
     def example(self, name: str) -> Path:
         if not self.named_examples:
-            build("--package", "tako-loadtest", "--examples")
+            build("--package", "tako-loadtest", "--example", name)
         return executable((self.named_examples or BUILT / "examples") / name)
+
+    def simulator(self) -> Path:
+        """The variable TAKO_SIM names it. Otherwise it is beside `tako`, and built if that is."""
+        if named := os.environ.get("TAKO_SIM"):
+            return executable(Path(named))
+        if not self.named_tako:
+            build("--package", "tako-sim")
+        beside = self.tako().with_name("tako-sim")
+        if not beside.exists():
+            raise Missing(f"there is no {beside}; build the package tako-sim, and name it in TAKO_SIM")
+        return executable(beside)
 
     def options(self) -> list[str]:
         """Gives another run of the harness the same programs."""
@@ -112,3 +124,9 @@ def output_of(*command: object, user: str | None = None) -> subprocess.Completed
         said = (done.stdout + done.stderr)[-2000:]
         raise Failure(f"{Path(words[0]).name} failed with exit code {done.returncode}:\n{said}")
     return done
+
+
+def version_of(*command: object) -> str:
+    """The first version number that the command prints."""
+    found = re.search(r"\d+(\.\d+)+", output_of(*command).stdout)
+    return found[0] if found else "of an unknown version"

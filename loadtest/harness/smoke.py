@@ -14,9 +14,11 @@ from typing import Annotated
 from harness.errors import BadOption, Failure, Missing
 from harness.measurements import MEASUREMENTS
 from harness.programs import ENTRY, SKIPPED
+from harness.publish import command as publish
 from harness.workspace import Workspace
 
 SECONDS_MAX = 600
+TESTED = {**MEASUREMENTS, "publish": publish}
 
 
 @dataclass(frozen=True)
@@ -48,11 +50,12 @@ def passes(workspace: Workspace, options: Options, line: str) -> bool:
 
 
 def measure(workspace: Workspace, options: Options) -> None:
-    if unknown := set(options.only) - set(MEASUREMENTS):
+    if unknown := set(options.only) - set(TESTED):
         raise BadOption(f"there is no measurement {min(unknown)}; see loadtest/run --help")
     # Builds the examples before the first run's time begins.
-    workspace.programs.example("compare")
-    lines = [f"{name} {tiny}" for name in options.only or MEASUREMENTS for tiny in MEASUREMENTS[name].TINY]
+    for example in ("compare", "least", "least_reads", "relay"):
+        workspace.programs.example(example)
+    lines = [f"{name} {tiny}" for name in options.only or TESTED for tiny in TESTED[name].TINY]
     failed = [line for line in lines if not passes(workspace, options, line)]
     if failed:
         raise Failure(f"{len(failed)} of {len(lines)} runs failed")

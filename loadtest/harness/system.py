@@ -13,6 +13,15 @@ def processors() -> int:
     return len(os.sched_getaffinity(0))
 
 
+def machine() -> str:
+    """The processor, the cores and the memory, in words."""
+    lines = (line.partition(":") for line in Path("/proc/cpuinfo").read_text().splitlines())
+    facts = {name.strip(): value.strip() for name, _, value in lines}
+    model = facts.get("model name", os.uname().machine).replace("(R)", "").replace(" Processor", "")
+    kind = "virtual " if "hypervisor" in facts.get("flags", "") else ""
+    return f"{kind}{model}, {processors()} cores, {machine_memory_mib() / 1024:.0f} GiB"
+
+
 def field(file: str, name: str) -> int:
     """The number in the line `NAME: NUMBER` of a file below /proc."""
     lines = Path("/proc", file).read_text().splitlines()

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Self
 
 from harness.errors import Failure
+from harness.figures import Figures
 from harness.programs import Programs
 from harness.web import LOOPBACK, Address
 
@@ -104,16 +105,17 @@ class Process:
 class Workspace(contextlib.ExitStack):
     """What was started last ends first, because it may need the others while it stops."""
 
-    def __init__(self, programs: Programs, hurries: bool) -> None:
+    def __init__(self, programs: Programs, hurries: bool, figures: Figures | None = None) -> None:
         super().__init__()
         self.programs = programs
         # With --hurry, waits for rest are short. The figures then mean nothing.
         self.hurries = hurries
+        self.figures = figures or Figures()
         self.folder = self.temporary_folder()
 
     def inner(self) -> Self:
         """A workspace for one part of a measurement."""
-        return type(self)(self.programs, self.hurries)
+        return type(self)(self.programs, self.hurries, self.figures)
 
     def temporary_folder(self, within: Path | None = None) -> Path:
         if within and not within.is_dir():

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Annotated
 
 from harness import delay, peers, system
-from harness.cluster import Cluster, wait_for_steps
+from harness.cluster import Cluster
 from harness.figures import timed
 from harness.load import Compare, server
 from harness.web import metric_sum
@@ -20,6 +20,8 @@ from harness.workspace import Workspace, free_address, wait
 TINY = ["--data-mib 5 --rounds 1 --seconds 0.1"]
 DELAY_MS = 30
 STORE_REQUESTS = "tako_store_requests_total"
+# An idle node sends up to so many in 15 s, for example to check that the store has lost nothing.
+IDLE_REQUESTS_MAX = 5
 COUNTERS = {
     "store requests": STORE_REQUESTS,
     "hits of the hybrid cache": "tako_hybrid_cache_hits_total",
@@ -49,7 +51,7 @@ def wait_for_compactions(workspace: Workspace, cluster: Cluster) -> None:
     def is_quiet() -> bool:
         before = metric_sum(cluster.http, STORE_REQUESTS)
         workspace.pause(15)
-        return metric_sum(cluster.http, STORE_REQUESTS) == before
+        return metric_sum(cluster.http, STORE_REQUESTS) - before <= IDLE_REQUESTS_MAX * len(cluster.http)
 
     wait("the end of compactions", is_quiet, seconds_max=3600)
 
@@ -69,7 +71,8 @@ def measure(workspace: Workspace, options: Options) -> None:
         compare.run("set-all", [server(name, "http", cluster.proxy)], *data)
         clusters[f"disk of {disk} MiB"] = cluster
     for cluster in clusters.values():
-        wait_for_steps(cluster.http)
+        cluster.request_steps()
+    for cluster in clusters.values():
         wait_for_compactions(workspace, cluster)
 
     print(
@@ -85,5 +88,7 @@ def measure(workspace: Workspace, options: Options) -> None:
     name, beyond = next(iter(clusters.items()))
     before = {what: metric_sum(beyond.http, metric) for what, metric in COUNTERS.items()}
     compare.print_table("warm reads", "get", servers, *hot)
-    counts = (f"{metric_sum(beyond.http, metric) - before[what]} {what}" for what, metric in COUNTERS.items())
+    added = {what: metric_sum(beyond.http, metric) - before[what] for what, metric in COUNTERS.items()}
+    workspace.figures.note("beyond", store_requests=added["store requests"])
+    counts = (f"{count} {what}" for what, count in added.items())
     print(f"\n{name}: {', '.join(counts)}")

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Annotated, Literal, get_args
 
 from harness import peers, system
-from harness.cluster import Cluster, wait_for_steps
+from harness.cluster import Cluster
 from harness.load import Compare, server
 from harness.programs import output_of, require
 from harness.workspace import Workspace
@@ -37,7 +37,7 @@ def measure(workspace: Workspace, options: Options) -> None:
     version = output_of("etcd", "--version").stdout.splitlines()[0]
     print(f"== {system.processors()} processors; {version}; 1 KiB values, {options.keys} keys, 64 clients")
     compare.run("set-all", servers[:2], "--keys", options.keys)
-    wait_for_steps(cluster.http)
+    cluster.request_steps()
     data = ["--filled", "--all-keys", "--keys", options.keys]
     if "get" in options.loads:
         compare.print_table("get", "get", servers, *data)

@@ -23,14 +23,17 @@ class Options:
     keys: Annotated[int, "number of keys"] = 10_000
     rounds: Annotated[int, "number of rounds"] = 3
     seconds: Annotated[float, "time for each server in each round"] = 4
+    no_minimal: Annotated[bool, "leave out the minimal server, which saves its build"] = False
 
 
 def both_protocols(node: SingleNode) -> list[str]:
     return [server("Tako", "memcached", node.memcached), server("Tako, HTTP", "http", node.http)]
 
 
-def minimal(workspace: Workspace, *options: str) -> str:
-    return server("minimal server", "memcached", peers.least(workspace, *options).address)
+def minimal(workspace: Workspace, options: Options, *flags: str) -> list[str]:
+    if options.no_minimal:
+        return []
+    return [server("minimal server", "memcached", peers.least(workspace, *flags).address)]
 
 
 def etcd(workspace: Workspace) -> list[str]:
@@ -61,8 +64,8 @@ def measure(workspace: Workspace, options: Options) -> None:
             servers.append(server("redis", "redis", peers.redis(unsynced).address))
         if "set" in options.loads:
             title = "set, without sync to the disk (Tako: `durability: os`)"
-            compare.print_table(title, "set", [*servers, minimal(unsynced)], *keys)
-        servers += [minimal(unsynced, "--keep"), *etcd(unsynced)]
+            compare.print_table(title, "set", [*servers, *minimal(unsynced, options)], *keys)
+        servers += [*minimal(unsynced, options, "--keep"), *etcd(unsynced)]
         if "get" in options.loads:
             compare.print_table("get", "get", servers, *keys)
         if "pipeline" in options.loads:
@@ -77,5 +80,5 @@ def measure(workspace: Workspace, options: Options) -> None:
             servers.append(
                 server("redis, appendfsync always", "redis", peers.redis(workspace, syncs=True).address)
             )
-        servers += [minimal(workspace, "--sync"), *etcd(workspace)]
+        servers += [*minimal(workspace, options, "--sync"), *etcd(workspace)]
         compare.print_table("set, synced to the disk before the answer", "set", servers, *keys)

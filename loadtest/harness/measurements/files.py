@@ -94,17 +94,23 @@ def measure(workspace: Workspace, options: Options) -> None:
             answer = json.loads(target.get("/files"))
         took = time.monotonic() - begun
         sent = {kind: count - before[kind] for kind, count in requests().items()}
+        workspace.figures.note(name, seconds=took, **sent)
         print(f"{name}: {took:.3f} s, requests {sent}; {answer.get('rows') or answer['last']}")
 
     proxy, (first, second, third) = cluster.proxy, cluster.http
-    show("first scan", proxy, "/files?scan")
-    show("scan without news", proxy, "/files?scan")
-    print(f"the large file has {large.stat().st_size / 1e6:.0f} MB")
-    show("its first row", first, "/sql/large", "SELECT url FROM pages NOT INDEXED LIMIT 1")
+    show(f"first scan of {options.files:,} files", proxy, "/files?scan")
+    show("a scan that finds nothing new", proxy, "/files?scan")
+    title = f"first row of a file of {large.stat().st_size / 1e6:.0f} MB"
+    show(title, first, "/sql/large", "SELECT url FROM pages NOT INDEXED LIMIT 1")
     url = f"https://example.org/{max(1, options.rows * 7 // 9)}"
-    show("a row by an index", second, "/sql/large", f"SELECT length(body) FROM pages WHERE url = '{url}'")
+    show(
+        "a row of that file by an index",
+        second,
+        "/sql/large",
+        f"SELECT length(body) FROM pages WHERE url = '{url}'",
+    )
     for number in range(1, 5):
-        show(f"all rows, run {number}", third, "/sql/large", "SELECT sum(length(body)) FROM pages")
+        show(f"all its rows, run {number}", third, "/sql/large", "SELECT sum(length(body)) FROM pages")
     show("its first write", proxy, "/sql/large", "DELETE FROM pages WHERE id = 1 RETURNING id")
     # The files 1000 to 1999, or else the first thousand.
     pattern, count = (

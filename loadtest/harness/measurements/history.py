@@ -64,6 +64,14 @@ def commits(workspace: Workspace, options: Options) -> None:
         kept, off = medians(
             [[wrk.rate(it.proxy, f"/sql/{prefix}", count) for it in both] for _ in range(options.rounds)]
         )
+        workspace.figures.note(
+            f"commits: {clients} on {count}",
+            clients=clients,
+            databases=count,
+            kept=kept,
+            off=off,
+            ratio=kept / off,
+        )
         rates = f"{kept:.0f} with history, {off:.0f} without; {kept / off:.2f}"
         print(f"{clients} clients, {count} segments: {rates}")
 
@@ -87,6 +95,8 @@ def reads(workspace: Workspace, options: Options) -> None:
         )
         rounds.append([1000 * timed(now), 1000 * timed(then)])
     present, past = medians(rounds)
+    workspace.figures.note("work: first read of 1 MB after a restart", ms=present)
+    workspace.figures.note("work: the same at a time in the past", ms=past)
     print(f"first read of 1 MB: {present:.1f} ms now, {past:.1f} ms in the past; {past / present:.2f}")
 
 
@@ -110,7 +120,10 @@ def copies(workspace: Workspace, options: Options) -> None:
             count_rows(cluster, f"{name}-{number}", rows)
         times = f"restore {statistics.median(restores):.2f} s, branch {statistics.median(branches):.2f} s"
         # Four rows fill a page of 4 KiB.
-        print(f"{rows * 1024 / 1e6:.0f} MB of {name} rows: {times}")
+        copied = f"{rows * 1024 / 1e6:.0f} MB of {name} rows"
+        print(f"{copied}: {times}")
+        for kind, seconds in {"restore": restores, "branch": branches}.items():
+            workspace.figures.note(f"work: {kind} of {copied}", ms=[1000 * it for it in seconds])
 
 
 def migration(workspace: Workspace, options: Options) -> None:
@@ -123,7 +136,9 @@ def migration(workspace: Workspace, options: Options) -> None:
     begun = time.monotonic()
     said = output_of(*command, "--output", "json", scripts).stdout
     expect(json.loads(said)["migrated"], count, "the migrated segments")
-    print(f"{count} segments migrated: {time.monotonic() - begun:.1f} s")
+    seconds = time.monotonic() - begun
+    print(f"{count} databases migrated: {seconds:.1f} s")
+    workspace.figures.note(f"work: `tako schema apply` on {count:,} databases", ms=1000 * seconds)
 
 
 def measure(workspace: Workspace, options: Options) -> None:

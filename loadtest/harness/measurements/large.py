@@ -65,6 +65,7 @@ def beside_others(cluster: ClusterOverMinio, name: str) -> Iterator[None]:
         finally:
             ended.set()
     ms = [1000 * seconds for seconds in writing.result()]
+    cluster.workspace.figures.note(name, p50_ms=percentile(ms, 50), p99_ms=percentile(ms, 99), max_ms=max(ms))
     print(f"  {len(ms)} other writes: {spread(ms, '.0f')} ms, p99 {percentile(ms, 99):.0f}")
 
 
@@ -84,6 +85,9 @@ def print_store(cluster: ClusterOverMinio, mib: int) -> None:
     cluster.workspace.pause(15)
     history = json.loads(cluster.proxy.get("/segments/large?history&limit=1")).get("bytes", 0)
     stored, logged = map(system.disk_mib, [cluster.store_folder, cluster.store_folder / "log"])
+    cluster.workspace.figures.note(
+        "store", factor=stored / mib, log_factor=logged / mib, history_mib=history / system.MIB
+    )
     print(f"  store: {stored / mib:.1f} bytes for each byte, of which {logged / mib:.1f} in the log")
     print(f"  the database's history: {history / system.MIB:.0f} MiB")
 
@@ -97,6 +101,7 @@ def single_rows(cluster: ClusterOverMinio, rows: dict[str, int], requests: int) 
                 script = sql.format(chance.randint(1, rows[name]))
                 times[name].append(timed(partial(exchange, connection, "POST", f"/sql/{name}", script)))
             large, small = (1000 * statistics.median(times[name]) for name in ("large", "small"))
+            cluster.workspace.figures.note(f"row {what}", large_ms=large, small_ms=small, ratio=large / small)
             print(f"a random row {what}: {large:.2f} ms, {large / small:.2f} of the time in the small one")
 
 
@@ -127,6 +132,14 @@ def scans(cluster: ClusterOverMinio, name: str, path: Path, sql: str) -> None:
     _, *peer = [timed(partial(in_file, path, sql)) for _ in rounds]
     expect(cluster.sql(name, sql), in_file(path, sql), "the sums")
     times = f"{first:.2f} s at first, then {statistics.median(own):.2f} s"
+    cluster.workspace.figures.note(
+        f"scan: {name}",
+        mib=path.stat().st_size / system.MIB,
+        first_seconds=first,
+        seconds=own,
+        ratio=ratios(own, peer),
+    )
+    cluster.workspace.figures.versions["SQLite"] = sqlite3.sqlite_version
     print(f"a scan in the {name} one: {times}; over SQLite's time {spread(ratios(own, peer))}")
 
 

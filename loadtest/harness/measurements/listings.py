@@ -1,6 +1,6 @@
 """Pages of 50 keys beside reads, at a node and through the proxy of the default cluster.
 
-Values have 100 bytes, and each page begins at a random key. Needs wrk.
+Values have 100 bytes, and all are in snapshots. Each page begins at a random key. Needs wrk.
 """
 
 import time
@@ -49,7 +49,9 @@ def measure(workspace: Workspace, options: Options) -> None:
         with workspace.inner() as part:
             cluster = Cluster(part)
             fill(cluster.http[0], count)
-            part.pause(30)
+            cluster.request_steps()
+            # Compactions follow, which take longer with more keys.
+            part.pause(min(30, count / 20_000))
             for name, target in {"a node": cluster.http[0], "the proxy": cluster.proxy}.items():
                 # The caches are full when each key was on about two pages.
                 cold: list[float] = []
@@ -61,4 +63,11 @@ def measure(workspace: Workspace, options: Options) -> None:
                 gets, pages = medians(rounds[options.rounds :])
                 print(f"{count} keys at {name}: {gets:.0f} gets, {pages:.0f} pages; {pages / gets:.2f}")
                 filling = len(cold) * options.seconds
+                workspace.figures.note(
+                    f"{count:,} keys, at {name}",
+                    gets=gets,
+                    pages=pages,
+                    ratio=pages / gets,
+                    first_pages=cold[0],
+                )
                 print(f"  before that, {cold[0]:.0f} pages at first, and {filling} s to fill the caches")

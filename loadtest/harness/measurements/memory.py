@@ -8,12 +8,11 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from harness import system
-from harness.cluster import Settings, SingleNode, wait_for_steps
+from harness.cluster import WITHOUT_STEPS, Settings, SingleNode, wait_for_steps
 from harness.load import Compare, server
 from harness.workspace import Workspace
 
 TINY = ["--uncovered-keys 1100 --keys 200 --minutes 1"]
-WITHOUT_STEPS = {"journal": {"disk": "4GiB"}, "snapshot": {"interval": "1h", "bytes": "900MiB"}}
 FIRST_KEYS = 1000
 
 
@@ -28,6 +27,7 @@ class Options:
     )
     keys: Annotated[int, "values of 1,000 bytes in the second part"] = 300_000
     minutes: Annotated[int, "time to watch the node after the deletes"] = 6
+    no_deletes: Annotated[bool, "leave out the second part"] = False
 
 
 def start(workspace: Workspace, settings: Settings) -> SingleNode:
@@ -48,6 +48,7 @@ def uncovered(workspace: Workspace, compare: Compare, options: Options) -> None:
             raise node.process.failure(f"only {found:.0f} of {keys} keys are uncovered, so a step came")
         workspace.pause(2)
         each = (system.memory_mib(node.process.pid) - before) * system.MIB / keys - 100
+        workspace.figures.note("a recent key", bytes=each)
         print(f"{keys} uncovered keys: {each:.0f} bytes each, beside the value")
 
 
@@ -72,6 +73,6 @@ def after_deletes(workspace: Workspace, compare: Compare, options: Options) -> N
 
 def measure(workspace: Workspace, options: Options) -> None:
     compare = Compare(workspace)
-    for measure_part in (uncovered, after_deletes):
+    for measure_part in [uncovered] if options.no_deletes else [uncovered, after_deletes]:
         with workspace.inner() as part:
             measure_part(part, compare, options)

@@ -51,7 +51,7 @@ def create(cluster: ClusterOverMinio, numbers: range) -> None:
     async def all_clients() -> None:
         await asyncio.gather(*(client() for _ in range(CLIENTS)))
 
-    with cluster.phase(f"{len(numbers)} databases created"):
+    with cluster.phase(f"{len(numbers):,} databases created"):
         asyncio.run(all_clients())
 
 
@@ -59,18 +59,22 @@ def read(cluster: ClusterOverMinio, count: int, requests: int) -> float:
     """Returns the 99th percentile of one client's reads, in milliseconds."""
     cluster.workspace.pause(15)
     ms = list[float]()
-    with cluster.phase("reads"), contextlib.closing(cluster.proxy.connect()) as connection:
+    with (
+        cluster.phase(f"{requests:,} reads among {count:,} databases"),
+        contextlib.closing(cluster.proxy.connect()) as connection,
+    ):
         for number in random.Random(count).choices(range(count), k=requests):
             begun = time.monotonic()
             answer = exchange(connection, "POST", f"/sql/c/{number}", "SELECT n FROM t")
             ms.append(1000 * (time.monotonic() - begun))
             expect(json.loads(answer)["rows"], [[number]], "the row")
+    cluster.workspace.figures.note(f"among {count:,}", p50_ms=percentile(ms, 50), p99_ms=percentile(ms, 99))
     print(f"  among {count}: median {percentile(ms, 50):.2f} ms, p99 {percentile(ms, 99):.2f} ms")
     return percentile(ms, 99)
 
 
-def query_all(cluster: ClusterOverMinio, count: int, column: str) -> None:
-    with cluster.phase("a query on all"):
+def query_all(cluster: ClusterOverMinio, count: int, column: str, name: str) -> None:
+    with cluster.phase(name):
         reduce = "SELECT count(*), sum(n) FROM results"
         rows = cluster.sql("?prefix=c/&strict", f"SELECT {column} AS n FROM t", reduce=reduce)
     expect(rows, [[count, sum(range(count))]], "the sums")
@@ -101,10 +105,11 @@ def upkeep(cluster: ClusterOverMinio) -> None:
         cluster.run("ctl", "scrub")
 
 
-def migrate(cluster: ClusterOverMinio, prefix: str) -> None:
+def migrate(cluster: ClusterOverMinio, prefix: str, count: int) -> None:
     scripts = cluster.workspace.temporary_folder()
     (scripts / "1_twin.sql").write_text("ALTER TABLE t ADD twin AS (n);")
-    with cluster.phase(f"schema apply on {prefix}"):
+    matching = sum(f"c/{it}".startswith(prefix) for it in range(count))
+    with cluster.phase(f"`tako schema apply` on {matching:,} databases"):
         said = cluster.run("schema", "apply", "--prefix", prefix, "--parallel", CLIENTS, scripts)
     print(f"  {said.splitlines()[-1]}")
 
@@ -135,10 +140,10 @@ def measure(workspace: Workspace, options: Options) -> None:
     among_few = read(cluster, options.few, options.few)
     create(cluster, range(options.few, count))
     print(f"  p99 over that among {options.few}: {read(cluster, count, options.few) / among_few:.2f}")
-    query_all(cluster, count, "n")
+    query_all(cluster, count, "n", "a query on all")
     listings(cluster, count)
-    migrate(cluster, FIRST_PREFIX)
+    migrate(cluster, FIRST_PREFIX, count)
     upkeep(cluster)
     expire(cluster, count)
-    migrate(cluster, "c/")
-    query_all(cluster, count, "twin")
+    migrate(cluster, "c/", count)
+    query_all(cluster, count, "twin", "a query on all, with the new schema")

@@ -7,7 +7,6 @@ times by an empty one. In a real cluster, old and new nodes share no disk, so la
 with --others. Needs ss.
 """
 
-import json
 import os
 import re
 import shutil
@@ -20,7 +19,7 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 from harness import system
-from harness.cluster import Node, configure, coordinated_by, deployment, numbered_nodes
+from harness.cluster import Node, configure, coordinated_by, deployment, numbered_nodes, request_steps
 from harness.figures import percentile
 from harness.load import Answer, Bench, read_answers
 from harness.programs import output_of, require
@@ -120,10 +119,14 @@ class MovingCluster:
             # Making the target the active deployment finishes the move.
             self.configure(target)
             serves, ended = ms_until("leave", "ended"), ms_until("ended")
+        received = self.received_kib(self.new) - had
+        self.workspace.figures.note(
+            f"move to {target}", serving_seconds=serves / 1000, seconds=ended / 1000, received_kib=received
+        )
         print(
             f"move {number}, {active} to {target}: writes go to both sets after {both} ms;"
             f" reads and writes go to the target after {serves} ms; the move ends after {ended} ms;"
-            f" the new nodes have then received {self.received_kib(self.new) - had} KiB"
+            f" the new nodes have then received {received} KiB"
         )
         return Span(begun, begun + ended / 1000)
 
@@ -138,11 +141,6 @@ class MovingCluster:
 
 
 def fill(workspace: Workspace, cluster: MovingCluster, options: Options) -> None:
-    def is_stored() -> bool:
-        return not any(
-            node["uncovered_partitions"] for node in json.loads(cluster.proxy.get("/cluster"))["nodes"]
-        )
-
     def written_bytes() -> int:
         return sum(system.written_bytes(cluster.processes[node.id].pid) for node in cluster.old)
 
@@ -158,7 +156,7 @@ def fill(workspace: Workspace, cluster: MovingCluster, options: Options) -> None
         Bench(
             workspace, cluster.proxy, *data, "--connections", 4, "--read-share", 1, "--duration", "1s"
         ).finish()
-        wait("the store to have all partitions", is_stored, seconds_max=900, every=0.2)
+        request_steps(workspace, cluster.coordinator, [node.http for node in cluster.old])
     # The work that the writes cause, above all compaction, is no part of a move.
     os.sync()
     print(f"compaction ended after {wait('the end of compaction', is_at_rest, seconds_max=900):.0f} s")
@@ -241,6 +239,7 @@ def measure(workspace: Workspace, options: Options) -> None:
     require("ss")
     cluster = MovingCluster(workspace, options)
     print(f"== {options.megabytes} MB in values of {options.value_kib} KiB")
+    workspace.figures.note("data", mib=options.megabytes)
     fill(workspace, cluster, options)
     for process in [cluster.start_node(node, cluster.others) for node in cluster.new]:
         process.wait_until("its first line", process.said)

@@ -81,6 +81,7 @@ def rates_of(workspace: Workspace, count: int, options: Options) -> dict[str, fl
         given = options.share * (time.monotonic() - begun)
         used = [(system.processor_seconds(pid) - it) / given for pid, it in zip(pids, before, strict=True)]
         rates[kind] = target[kind]["rate_per_second"]
+        workspace.figures.note(f"{kind}: {count}", rate=rates[kind], errors=sum(target["errors"].values()))
         shares = f"nodes used {min(used):.0%} to {max(used):.0%} of their shares"
         print(f"{count} nodes: {rates[kind]:.0f} {kind} a second; {shares}; errors: {target['errors']}")
     return rates

@@ -26,5 +26,7 @@ def measure(workspace: Workspace, options: Options) -> None:
     cluster = ClusterOverMinio(workspace, {}, memory_mib=4096)
     wrk = Wrk(workspace.write("put.lua", LUA), options.seconds)
     for _ in range(options.rounds):
-        print(f"{wrk.rate(cluster.proxy):.0f} writes a second")
+        rate = wrk.rate(cluster.proxy)
+        print(f"{rate:.0f} writes a second")
+        workspace.figures.note("writes", rate=rate)
         cluster.replace("n3")

@@ -51,6 +51,7 @@ def measure(workspace: Workspace, options: Options) -> None:
     cluster = Cluster(workspace)
     cluster.proxy.ask("PUT", "/segments/shop", path.read_bytes())
     print(f"{options.rows} rows, SQLite {sqlite3.sqlite_version}; medians of {options.rounds} rounds")
+    workspace.figures.versions["SQLite"] = sqlite3.sqlite_version
     for report, sql in REPORTS.items():
         own, peer = list[float](), list[float]()
         for _ in range(1 + options.rounds):
@@ -63,5 +64,6 @@ def measure(workspace: Workspace, options: Options) -> None:
             if answer["rows"] != rows:
                 raise Failure(f"Tako and SQLite return different rows for: {sql}")
         del own[0], peer[0]
+        workspace.figures.note(report, ms=own, sqlite_ms=peer, ratio=ratios(own, peer))
         times = f"Tako {statistics.median(own):6.1f} ms, SQLite {statistics.median(peer):6.1f} ms"
         print(f"{report:6} {times}: {spread(ratios(own, peer))}")

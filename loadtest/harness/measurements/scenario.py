@@ -4,6 +4,7 @@ Prints the figures, and writes NAME.html and NAME.json. Ctrl-C ends the load ear
 loadtest/README.md lists the scenarios, and what their events can call.
 """
 
+import json
 import os
 import re
 import shlex
@@ -154,6 +155,21 @@ def play(workspace: Workspace, options: Options, log: Path | None = None) -> Out
     return Outcome(bench.returncode, out / f"{name}.json", system.stolen_seconds() - stolen_before)
 
 
+def note(workspace: Workspace, result: Path) -> None:
+    course = json.loads(result.read_text())["course"]
+    for phase in course["phases"]:
+        workspace.figures.note(f"total: {phase['name']}", errors=phase["errors"])
+        for kind in ("total", "reads", "writes"):
+            # A phase may have no request of a kind.
+            if latency := phase[kind]["latency"]:
+                times = {f"{it}_ms": latency[f"{it}_us"] / 1000 for it in ("p50", "p99", "max")}
+                workspace.figures.note(
+                    f"{kind}: {phase['name']}", rate=phase[kind]["rate_per_second"], **times
+                )
+    for event in course["events"]:
+        workspace.figures.note(f"event: {event['name']}", seconds=event["took"])
+
+
 def measure(workspace: Workspace, options: Options) -> None:
     outcome = play(workspace, options)
     if outcome.exit_code == BadOption.exit_code:
@@ -162,3 +178,4 @@ def measure(workspace: Workspace, options: Options) -> None:
     print(f"{outcome.result.with_suffix('.html')}, {outcome.result}")
     if outcome.exit_code:
         raise Failure(f"`tako bench` ended with exit code {outcome.exit_code}")
+    note(workspace, outcome.result)

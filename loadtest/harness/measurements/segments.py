@@ -63,6 +63,7 @@ def commit_during(cluster: Cluster, name: str, fault: Callable[[], None]) -> Non
         finally:
             done.set()
         times = [seconds for result in results for seconds in result]
+    cluster.workspace.figures.note(name, commits=len(times), max_seconds=max(times))
     print(f"a writer {name}: {len(times)} commits, each there once; longest wait {max(times):.2f} s")
 
 
@@ -86,6 +87,7 @@ def measure(workspace: Workspace, options: Options) -> None:
         workspace.pause(15)
         first, *times = [query() for _ in range(10)]
         usual = statistics.median(times)
+        workspace.figures.note("query", databases=count, first_seconds=first, seconds=times)
         print(f"{count} segments: {spread(times)} s, the first time {first:.2f} s")
         print(f"segments a second and core: {count / usual / system.processors():.0f}")
         running = pool.submit(query)

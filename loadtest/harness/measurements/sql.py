@@ -30,7 +30,7 @@ from harness.cluster import Cluster, Node
 from harness.errors import Failure
 from harness.figures import ratios, spread
 from harness.load import Wrk
-from harness.programs import is_installed, output_of, require
+from harness.programs import is_installed, output_of, require, version_of
 from harness.web import Address, Refused, exchange
 from harness.workspace import Workspace, wait
 
@@ -126,6 +126,7 @@ def compare_commits(workspace: Workspace, options: Options, cluster: Cluster, wr
     def keep(name: str, commits: Commits) -> None:
         print(f"{name:36} {commits.count // options.seconds:6}/s  p50 {commits.median_ms:.2f} ms")
         found[name].append(commits)
+        workspace.figures.note(name, rate=commits.count / options.seconds, p50_ms=commits.median_ms)
 
     def of_dqlite(clients: int) -> Commits:
         return summary(
@@ -200,6 +201,7 @@ def lose_writer(workspace: Workspace, options: Options, cluster: Cluster, writer
     # A commit without an answer may be there too.
     lost = max(0, before + len(answered) - cluster.sql("bench", COUNT, "count")["rows"][0][0])
     print(f"Tako, {writer.id} killed and emptied: {lost} of {len(answered)} lost")
+    workspace.figures.note("loss: Tako", answered=len(answered), lost=lost)
     if lost:
         raise Failure("Tako lost commits that it had answered")
 
@@ -219,11 +221,14 @@ def lose_file(workspace: Workspace, options: Options) -> None:
         output_of("litestream", "restore", "-o", restored, replica)
         with contextlib.closing(sqlite3.connect(restored)) as database:
             found = database.execute(COUNT).fetchone()[0]
+    workspace.figures.note("loss: SQLite with Litestream", answered=count, lost=max(0, count - found))
+    workspace.figures.versions["Litestream"] = version_of("litestream", "version")
     print(f"SQLite with Litestream: {count - found} of {count} lost")
 
 
 def measure(workspace: Workspace, options: Options) -> None:
     require("wrk")
+    workspace.figures.versions["SQLite"] = sqlite3.sqlite_version
     cluster = Cluster(workspace)
     cluster.sql("bench", TABLE)
     # The writer is the node that makes the changes.

@@ -125,4 +125,5 @@ def measure(workspace: Workspace, options: Options) -> None:
         raise BadOption("--only matches none of these:\n" + "\n".join(everything))
     rounds = [[load() for load in loads.values()] for _ in range(options.rounds)]
     for name, rates in zip(loads, zip(*rounds, strict=True), strict=True):
+        workspace.figures.note(name, rate=rates)
         print(f"{spread(rates, '.0f'):>26} a second  {name}")

@@ -7,7 +7,7 @@ fewer vectors. Needs `pip install numpy libsql`.
 
 import base64
 import functools
-import importlib
+import importlib.metadata
 import os
 import statistics
 from collections.abc import Callable, Iterable
@@ -63,7 +63,7 @@ def in_libsql(workspace: Workspace, name: str) -> Database:
     return run
 
 
-def load(name: str, database: Database, vectors: Any, has_index: bool = True) -> None:
+def load(workspace: Workspace, name: str, database: Database, vectors: Any, has_index: bool = True) -> None:
     database(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v F32_BLOB({vectors.shape[1]}))", [])
     if has_index:
         database(INDEX, [])
@@ -72,13 +72,16 @@ def load(name: str, database: Database, vectors: Any, has_index: bool = True) ->
         batch = vectors[start : start + BATCH]
         sql = "INSERT INTO t (v) VALUES " + ",".join(["(?)"] * len(batch))
         seconds += timed(functools.partial(database, sql, batch))
-    print_row(name, len(vectors), round(len(vectors) / seconds), database(BYTES, [])[0] // len(vectors))
+    rate, each = len(vectors) / seconds, database(BYTES, [])[0] // len(vectors)
+    print_row(name, len(vectors), round(rate), each)
+    workspace.figures.note(name, vectors=len(vectors), rate=rate, bytes=each)
 
 
 def measure(workspace: Workspace, options: Options) -> None:
     os.environ["OPENBLAS_NUM_THREADS"] = "1"
     numpy = package("numpy")
     scanned, indexed = in_libsql(workspace, "scan.db"), in_libsql(workspace, "index.db")
+    workspace.figures.versions.update({it: importlib.metadata.version(it) for it in ("NumPy", "libSQL")})
     chance = numpy.random.default_rng(1)
     vectors, queries = (
         chance.standard_normal((count, options.dimensions), dtype="float32")
@@ -88,10 +91,10 @@ def measure(workspace: Workspace, options: Options) -> None:
     cluster = Cluster(workspace)
     tako, small = in_tako(cluster, "all"), in_tako(cluster, "some")
     print_head("load", "vectors", "inserts per second", "bytes for each")
-    load("Tako", small, vectors[: options.indexed])
-    load("Tako", tako, vectors)
-    load("libSQL without an index", scanned, vectors, has_index=False)
-    load("libSQL's index", indexed, vectors[: options.indexed])
+    load(workspace, "Tako, few vectors", small, vectors[: options.indexed])
+    load(workspace, "Tako", tako, vectors)
+    load(workspace, "libSQL without an index", scanned, vectors, has_index=False)
+    load(workspace, "libSQL's index, few vectors", indexed, vectors[: options.indexed])
 
     times: dict[str, list[float]] = {}
 
@@ -105,11 +108,12 @@ def measure(workspace: Workspace, options: Options) -> None:
         note("NumPy", lambda it: numpy.argpartition(vectors @ it, -10)[-10:], query)
         note("Tako, ORDER BY the distance", tako, SCAN, [query])
         note("libSQL, ORDER BY the distance", scanned, SCAN, [query])
-        note(f"Tako, {options.indexed} vectors", small, SEARCH, [query])
-        note(f"libSQL's index, {options.indexed} vectors", indexed, SEARCH, [query])
+        note("Tako, few vectors", small, SEARCH, [query])
+        note("libSQL's index, few vectors", indexed, SEARCH, [query])
         if tako(SEARCH, [query]) != scanned(SCAN, [query]):
             raise Failure("Tako and libSQL's scan find different rows")
     print()
     print_head("search", "ms", "time over NumPy's")
     for name, own in times.items():
+        workspace.figures.note(name, ms=own, ratio=ratios(own, times["NumPy"]))
         print_row(name, f"{statistics.median(own):.1f}", spread(ratios(own, times["NumPy"])))

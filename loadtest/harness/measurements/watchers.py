@@ -56,8 +56,9 @@ class Connection:
         return json.loads(await self.reader.readexactly(length) or "null")
 
 
-async def watched(proxy: Address, count: int, prefixes: int, meanwhile: Callable[[], float]) -> float:
+async def watched(cluster: Cluster, count: int, prefixes: int, meanwhile: Callable[[], float]) -> float:
     """Writes watched keys while `meanwhile` runs, and returns its rate. Prints the watchers' times."""
+    proxy = cluster.proxy
     begun: dict[str, float] = {}
     delays: list[float] = []
     ready = asyncio.Semaphore(0)
@@ -95,9 +96,13 @@ async def watched(proxy: Address, count: int, prefixes: int, meanwhile: Callable
     else:
         raise Failure("a watcher was not told")
     cuts = statistics.quantiles(delays, n=100)
-    beside = "beside 64 writers" if load.result() else "idle"
+    beside = "beside 64 writers" if load.result() else "without other load"
     times = f"median {cuts[49] * 1000:.0f} ms, 99 % {cuts[98] * 1000:.0f} ms"
     print(f"  {count} watchers of {prefixes} prefixes, {beside}: {times}")
+    where = "all on one prefix" if prefixes == 1 else "each on its own prefix"
+    cluster.workspace.figures.note(
+        f"delay: {count:,}, {where}, {beside}", p50_ms=1000 * cuts[49], p99_ms=1000 * cuts[98]
+    )
     for task in tasks:
         task.cancel()
     connection.writer.close()
@@ -117,13 +122,16 @@ def measure(workspace: Workspace, options: Options) -> None:
         return wrk.rate(cluster.proxy)
 
     for prefixes in (options.watchers, 1):
-        asyncio.run(watched(cluster.proxy, options.watchers, prefixes, rest))
+        asyncio.run(watched(cluster, options.watchers, prefixes, rest))
     for count in (options.watchers, 10 * options.watchers):
         rounds = []
         for _ in range(options.rounds):
             workspace.pause(3)
-            rounds.append([write(), asyncio.run(watched(cluster.proxy, count, count, write))])
+            rounds.append([write(), asyncio.run(watched(cluster, count, count, write))])
         alone, beside = medians(rounds)
         peak = system.memory_mib(cluster.pid("p1"), "VmHWM")
+        workspace.figures.note(
+            f"writes: {count:,}", beside=beside, alone=alone, ratio=beside / alone, peak_mib=peak
+        )
         rates = f"{beside:.0f} with {count} watchers, {alone:.0f} without; {beside / alone:.2f}"
         print(f"writes: {rates}; proxy {peak:.0f} MiB")

@@ -101,6 +101,14 @@ class ZonedCluster:
         serving = [node for node in now["nodes"] if node["live"] and node["state"] == "serving"]
         return len(serving) == len(self.nodes) and now["health"]["state"] == "whole" and not now["migration"]
 
+    def note(self, **quantities: float) -> None:
+        self.workspace.figures.note(f"nodes: {self.size}", **quantities)
+
+    def until_whole(self, event: str) -> float:
+        seconds = until(f"the {event}", self.is_whole)
+        self.note(**{f"{event}_seconds": seconds})
+        return seconds
+
     def mean(self, of: Callable[[int], float]) -> float:
         return statistics.mean(of(node.pid) for node in self.nodes.values())
 
@@ -112,7 +120,7 @@ class ZonedCluster:
 
 
 @contextlib.contextmanager
-def under_load(workspace: Workspace, name: str) -> Iterator[None]:
+def under_load(workspace: Workspace, size: int, name: str) -> Iterator[None]:
     load = ["--mode", "open", "--rate", "200/s", "--read-share", 0.5, "--keys", 500, "--duration", "20m"]
     bench = Bench(workspace, PROXY, *load)
     bench.wait_for_preload()
@@ -120,6 +128,9 @@ def under_load(workspace: Workspace, name: str) -> Iterator[None]:
     yield
     target = bench.finish(early=True)
     total = target["total"]
+    workspace.figures.note(
+        f"{size}: {name}", p99_ms=total["latency"]["p99_us"] / 1000, errors=sum(target["errors"].values())
+    )
     times = ", ".join(f"{it} {total['latency'][f'{it}_us'] / 1000:.0f} ms" for it in ("p50", "p99", "max"))
     print(f"  load while {name}: {total['requests']} answers, none wrong, errors {target['errors']}; {times}")
 
@@ -138,7 +149,9 @@ def measure_idle(workspace: Workspace, cluster: ZonedCluster) -> None:
     rate = (idle.sent_bytes - first.sent_bytes) / (idle.moment - first.moment)
     memory = cluster.mean(lambda pid: system.memory_mib(pid, "RssAnon"))
     print(f"  an idle node: {100 * core:.2f} % of a core, {rate / 1000:.1f} kB/s sent,", end=" ")
-    print(f"{cluster.mean(open_connections):.0f} connections, {memory:.1f} MiB")
+    connections = cluster.mean(open_connections)
+    cluster.note(core_percent=100 * core, kb_rate=rate / 1000, connections=connections, mib=memory)
+    print(f"{connections:.0f} connections, {memory:.1f} MiB")
     epoch = status()["epoch"]
     cluster.configure(request_deadline="9s")
     took = until("the configuration", lambda: all(epoch < it.get("epoch", 0) for it in status()["nodes"]))
@@ -146,15 +159,16 @@ def measure_idle(workspace: Workspace, cluster: ZonedCluster) -> None:
     last = cluster.usage()
     seconds = last.processor_seconds - idle.processor_seconds - core * (last.moment - idle.moment)
     sent = last.sent_bytes - idle.sent_bytes - rate * (last.moment - idle.moment)
+    cluster.note(change_seconds=took, change_kb=sent / 1000)
     print(f"  a new configuration: at all nodes after {took:.1f} s; a node needs", end=" ")
     print(f"{1000 * seconds:.0f} ms and sends {sent / 1000:.0f} kB more")
 
 
 def cause_faults(workspace: Workspace, cluster: ZonedCluster) -> None:
     lost = [host for host in cluster.nodes if zone(host) == LOST_ZONE]
-    with under_load(workspace, "all is well"):
+    with under_load(workspace, cluster.size, "all is well"):
         workspace.pause(10)
-    with under_load(workspace, "a zone is lost and healed"):
+    with under_load(workspace, cluster.size, "a zone is lost and healed"):
         # These are in journals only when the zone goes.
         for number in range(VALUES):
             PROXY.ask("PUT", f"/values/kept/{number}", str(number))
@@ -163,16 +177,17 @@ def cause_faults(workspace: Workspace, cluster: ZonedCluster) -> None:
             cluster.nodes[host].kill()
             shutil.rmtree(workspace.folder / f"n{host}")
         took = until("the loss", lambda: len(status()["health"]["silent"]) == len(lost))
+        cluster.note(notice_seconds=took)
         print(f"  {len(lost)} nodes lost: the proxy names all after {took:.1f} s")
         workspace.pause(15)
         cluster.network.backbone.cut_zone = None
         for host in lost:
             cluster.start_node(host)
-        print(f"  started with empty disks: whole after {until('the zone', cluster.is_whole):.1f} s")
-    with under_load(workspace, "nodes join"):
+        print(f"  started with empty disks: healthy after {cluster.until_whole('recovery'):.1f} s")
+    with under_load(workspace, cluster.size, "nodes join"):
         for host in range(cluster.size + 1, cluster.network.hosts + 1):
             cluster.start_node(host)
-        print(f"  grown to {len(cluster.nodes)}: whole after {until('new nodes', cluster.is_whole):.1f} s")
+        print(f"  grown to {len(cluster.nodes)}: healthy after {cluster.until_whole('growth'):.1f} s")
     for number in range(VALUES):
         expect(PROXY.get(f"/values/kept/{number}"), str(number), "an acknowledged write")
 
@@ -180,7 +195,7 @@ def cause_faults(workspace: Workspace, cluster: ZonedCluster) -> None:
 def measure_size(workspace: Workspace, size: int, is_idle: bool) -> None:
     cluster = ZonedCluster(workspace, size)
     try:
-        print(f"{size} nodes: whole after {until('the start', cluster.is_whole):.1f} s")
+        print(f"{size} nodes: healthy after {cluster.until_whole('start'):.1f} s")
         for number in range(VALUES):
             PROXY.ask("PUT", f"/values/first/{number}", "value")
         measure_idle(workspace, cluster)
@@ -198,8 +213,10 @@ def measure(workspace: Workspace, options: Options) -> None:
     if network.is_in_new_namespace():
         measure_size(workspace, options.nodes[0], options.idle)
         return
-    flags = ["--idle"] * options.idle + ["--hurry"] * workspace.hurries
+    file = workspace.folder / "figures.json"
+    flags = ["--figures", str(file)] + ["--idle"] * options.idle + ["--hurry"] * workspace.hurries
     for size in options.nodes:
         network.in_new_namespace(
             workspace, ENTRY, "zones", "--nodes", size, *flags, *workspace.programs.options()
         )
+        workspace.figures.subjects.update(json.loads(file.read_text())["subjects"])
