@@ -153,12 +153,11 @@ class Programs(unittest.TestCase):
     def test_vectors(self):
         self.follow("docs/guides/vectors.md")
 
-    def test_vector_stores_answer_as_on_libsql(self):
+    def test_vector_stores_find_the_nearest_rows(self):
         (self.folder / "node_modules").unlink()
         (self.folder / "node_modules").symlink_to(TOOLS / "sql/vectors/node_modules")
         shutil.copy(HERE / "vectors/stores.mjs", self.folder)
-        expected = self.shell("node stores.mjs file:stores.db")
-        self.assertEqual(self.shell(f"node stores.mjs http://127.0.0.1:{PORT}/db/stores/"), expected)
+        self.assertEqual(self.shell(f"node stores.mjs http://127.0.0.1:{PORT}/db/stores/"), "ok")
 
     def test_go(self):
         self.follow("docs/guides/go.md", "go")

@@ -63,7 +63,8 @@ class LikeLibsql(unittest.TestCase):
         return self.enterContext(contextlib.closing(connection))
 
     def same(self, sql, *params, fails=False):
-        expected = outcome(self.judge, sql, *params)
+        # libSQL's search begins at a random row, and sometimes misses one. Its scan is exact.
+        expected = outcome(self.judge, SORTED if sql == NEAREST else sql, *params)
         self.assertEqual(expected == "error", fails, (sql, params))
         self.assertEqual(outcome(self.tako, sql, *params), expected, (sql, params))
 
@@ -142,8 +143,10 @@ class LikeLibsql(unittest.TestCase):
         back.executescript(f"DROP INDEX i; {INDEX}")
         dump = ask("GET", f"/db/{self.name}/dump").decode()
         loaded.executescript(dump)
-        for connection in [self.tako, back, loaded]:
-            self.assertEqual(outcome(connection, NEAREST), expected)
+        self.assertEqual(outcome(self.tako, NEAREST), expected)
+        for connection in [back, loaded]:
+            self.assertEqual(outcome(connection, SORTED), expected)
+            self.assertEqual(outcome(connection, f"SELECT count(*) FROM ({NEAREST})"), [(5,)])
         for name, text in [("own", dump), ("with-graph", "\n".join(plain.iterdump()))]:
             script(name, text)
             self.assertEqual(script(name, NEAREST), expected)
