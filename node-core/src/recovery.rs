@@ -16,6 +16,7 @@
 //! that takes no writes for a partition has nothing to refill.
 
 mod doubts;
+mod early_steps;
 mod pull;
 mod round;
 
@@ -30,8 +31,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::doubts::{Doubts, settle_doubts};
 use self::round::refill_round;
+pub(crate) use self::{
+    doubts::{Doubts, settle_doubts},
+    early_steps::ask_for_early_steps,
+};
 use crate::{engine::Engine, replica::Replica, replica_client::ReplicaClient};
 
 /// Partitions opened or refilled at the same time.

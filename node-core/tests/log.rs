@@ -450,3 +450,23 @@ async fn a_node_prices_its_requests_of_the_last_hour() {
     sleep(4 * HOUR + 30 * MINUTE).await;
     assert_eq!(bill(), Some(10));
 }
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn a_replacement_has_long_tails_stored_while_it_waits_for_its_predecessors_silence() {
+    let mut cluster = Cluster::logging(&config(1, "")).await;
+    let [first, _, last] = cluster.in_line()[..] else { panic!("three nodes") };
+    for (keys, steps) in [(100, 0), (2_100, 1)] {
+        cluster.fill(first, keys, "v").await;
+        let step = |cluster: &Cluster| cluster.node(first).replica.engine().step(P).0;
+        let before = step(&cluster);
+        cluster.crash(last).await;
+        cluster.lose_disk(last);
+        let start = Node::start(cluster.options(last), CancellationToken::new());
+        assert!(tokio::time::timeout(Duration::from_secs(2), start).await.is_err(), "it waits");
+        assert_eq!(step(&cluster), before + steps, "{keys} keys");
+        cluster.start(last).await;
+        cluster.serves(last).await;
+        sleep(INTERVAL).await;
+    }
+}

@@ -19,10 +19,12 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeError, NodeOptions};
+use crate::recovery::ask_for_early_steps;
 
 /// Time limit of one request.
 const DEADLINE: Duration = Duration::from_secs(1);
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
+const EARLY_STEPS_AFTER: Duration = Duration::from_millis(50);
 /// A running node answers gossip at least every other second, so this long a silence means that
 /// it ended.
 const SILENT: Duration = Duration::from_millis(3_000);
@@ -70,10 +72,17 @@ pub(super) async fn check(
                 return Err(rival(format!("{by} heard from it {} ms ago", ago.as_millis())));
             }
             tracing::debug!(%by, ?ago, "waiting until it is sure that an earlier process is gone");
-            sleep(AGAIN_AFTER).await;
+            sleep(AGAIN_AFTER.min(SILENT - ago)).await;
         }
     };
+    let meanwhile = async {
+        // Most checks end at once, and would interrupt the steps.
+        sleep(EARLY_STEPS_AFTER).await;
+        Box::pin(ask_for_early_steps(&peers, current, cluster, &options.id)).await;
+        std::future::pending().await
+    };
     tokio::select! {
+        never = meanwhile => never,
         () = shutdown.cancelled() => Err(NodeError::Stopped),
         checked = async { tokio::try_join!(own, others) } => checked.map(drop),
     }

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// A step takes less time than the copy of a tail with more entries.
-const LONG_TAIL: usize = 2_048;
+pub(super) const LONG_TAIL: usize = 2_048;
 /// Keys requested in one Fetch.
 const FETCH_KEYS: usize = 1_024;
 
