@@ -74,20 +74,30 @@ impl<'a> Changes<'a> {
         Box::pin(async move {
             let mut head = self.engine.write_file(self.client, id, file).await?;
             let replaced = async {
-                if self.engine.resources.pool.is_none()
-                    && let Some(converted) =
-                        self.calls.check_at_a_node(self.client, id, &head).await?
-                {
-                    Leftovers::of_all(&std::mem::replace(&mut head, converted))
-                        .delete(self.client, id)
-                        .await;
-                }
+                self.check_elsewhere(id, &mut head).await?;
                 let change = HeadChange::Replace(Expected::of(condition), Cause::Upload as u8);
                 self.change_head(id, change, Some(&head)).await
             };
             let replaced = replaced.await;
             Ok(or_delete(self.client, id, &head, replaced).await?.version)
         })
+    }
+
+    /// Has a node check the written pages of a file, if this process runs no SQL. That may replace the head, as
+    /// [`Engine::check_upload`] says.
+    pub(crate) async fn check_elsewhere(
+        self,
+        id: &SegmentId,
+        head: &mut SegmentHead,
+    ) -> Result<(), SegmentError> {
+        if self.engine.resources.pool.is_some() {
+            return Ok(());
+        }
+        let converted = self.calls.check_at_a_node(self.client, id, head).await?;
+        if let Some(converted) = converted {
+            Leftovers::of_all(&std::mem::replace(head, converted)).delete(self.client, id).await;
+        }
+        Ok(())
     }
 
     /// Makes a change, if the segment meets the condition or there is none.

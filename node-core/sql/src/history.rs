@@ -102,12 +102,23 @@ impl<'a> Past<'a> {
         }
         let share = Image::share_for(client, &points::load_at(client, source, at).await?.1).await?;
         let (_, old, mut image) = engine.resources.images.read(client, source, at).await?;
-        if let Some(file) = engine.resources.images.backing_file(client, source, &old) {
+        // Nobody has checked the pages of a file in a bucket, so they are treated as an upload.
+        let file = engine.resources.images.backing_file(client, source, &old);
+        let is_file = file.is_some();
+        if let Some(file) = file {
             let copied = file.copy().await.map(|copy| copy.image);
             image = copied.map_err(|error| points::without_lost_file(error, at.is_some()))?;
+            let converted = engine.check_upload(&image).await?;
+            image = converted.unwrap_or(image);
         }
-        let head = engine.write_image(client, id, image).await?;
+        let mut head = engine.write_image(client, id, image).await?;
         drop(share);
+        if is_file {
+            let checked = self.changes.check_elsewhere(id, &mut head).await;
+            if let Err(error) = checked {
+                return or_delete(client, id, &head, Err(error)).await;
+            }
+        }
         let change = HeadChange::Replace(expected, cause as u8);
         or_delete(client, id, &head, self.changes.change_head(id, change, Some(&head)).await).await
     }

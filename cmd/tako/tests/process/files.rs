@@ -249,6 +249,31 @@ fn bad_files_are_named_and_a_lost_one_is_an_error() {
 }
 
 #[test]
+fn a_damaged_file_is_neither_branched_nor_restored() {
+    let site = Site::start(1, "scan: off");
+    let mut file = database(1, 100);
+    site.put("good.sqlite", &file);
+    let last_page = file.len() - 4096;
+    file[last_page..].fill(0x55);
+    site.put("bad.sqlite", &file);
+    assert_eq!(site.scan(), "2 new, 0 replaced");
+    let restore = format!("/segments/bad?restore&at={}", site.newest_point("bad"));
+
+    // A node checks the file itself, and a proxy asks a node.
+    for port in [site.cluster.nodes[0].0, site.cluster.proxy] {
+        for (method, path) in [("PUT", "/segments/copy?from=bad"), ("POST", restore.as_str())] {
+            let (status, body) = http(method, port, path, b"").expect("an answer");
+            let text = String::from_utf8_lossy(&body);
+            assert!(status == 400 && text.contains("damaged"), "{path}: {status} {text}");
+        }
+        let branch = format!("/segments/copy{port}?from=good");
+        assert_eq!(http("PUT", port, &branch, b"").expect("an answer").0, 201);
+        assert_eq!(site.sum(&format!("copy{port}")), 100);
+    }
+    assert_eq!(site.ask("GET", "/segments/copy", "").0, 404);
+}
+
+#[test]
 fn no_query_mixes_two_versions_of_a_file_that_is_overwritten_in_place() {
     const VERSIONS: u32 = 8;
     let site = Site::start(1, "scan: 1s");
