@@ -18,6 +18,9 @@ const PAGE: usize = 10_000;
 /// Pause after a request above the token's rate, and the most such pauses without progress.
 pub(crate) const RATE_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) const RATE_PAUSES_MAX: usize = 30;
+/// Pause after a 503, and the time from a request's first 503 for which it is repeated.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(500);
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// Questions for the time. The quickest answer counts.
 const CLOCK_SAMPLES: usize = 3;
 /// A `Date` has whole seconds, and a server renews it once a second.
@@ -59,7 +62,20 @@ pub(crate) fn refusal(answer: &Response<Bytes>) -> UndoError {
     UndoError::new(kind, detail(answer))
 }
 
+/// True if a request that got 503 has surely changed nothing. A second restore or deletion could replace what clients
+/// have written since the first one.
+fn changed_nothing(request: &Request<Bytes>, answer: &Response<Bytes>) -> bool {
+    let path = request.uri().path();
+    let problem: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+    let is_refused = matches!(problem["title"].as_str(), Some("unavailable" | "busy"));
+    // The SQL of a revert only reads the past.
+    request.method() == Method::GET
+        || path.starts_with("/sql/")
+        || (path.starts_with("/segments/") && is_refused)
+}
+
 impl dyn Server + '_ {
+    /// Sends a request. It waits for the token's rate and, where a repetition is safe, for the end of a short outage.
     pub(crate) async fn ask(
         &self,
         head: Builder,
@@ -68,13 +84,21 @@ impl dyn Server + '_ {
         let invalid =
             |error: hyper::http::Error| UndoError::new(ErrorKind::Invalid, error.to_string());
         let request = head.body(body).map_err(invalid)?;
-        for _ in 0..RATE_PAUSES_MAX {
-            match self.send(request.clone()).await? {
-                answer if answer.status() == 429 => sleep(RATE_PAUSE).await,
-                answer => return Ok(answer),
+        let (mut rate_pauses, mut outage_began) = (0, None::<Instant>);
+        loop {
+            let answer = self.send(request.clone()).await?;
+            if answer.status() == 429 && rate_pauses < RATE_PAUSES_MAX {
+                rate_pauses += 1;
+                sleep(RATE_PAUSE).await;
+            } else if answer.status() == 503
+                && changed_nothing(&request, &answer)
+                && outage_began.get_or_insert_with(Instant::now).elapsed() < OUTAGE_MAX
+            {
+                sleep(OUTAGE_PAUSE).await;
+            } else {
+                return Ok(answer);
             }
         }
-        self.send(request).await
     }
 
     /// A request without a body that must succeed.

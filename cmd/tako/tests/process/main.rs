@@ -26,6 +26,7 @@ mod memory;
 mod migrate;
 mod migration;
 mod old_systems;
+mod outage;
 mod recipes;
 mod revert;
 mod s3;

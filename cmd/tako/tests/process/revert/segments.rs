@@ -6,7 +6,10 @@ use serde_json::Value;
 use tako_types::{Clock as _, SystemClock};
 
 use super::{now, stored, with_history};
-use crate::support::{Cluster, http, must_get, must_put};
+use crate::{
+    outage::{Fault, Outage},
+    support::{Cluster, http, must_get, must_put},
+};
 
 fn write(cluster: &Cluster, id: &str, text: &str) {
     let script =
@@ -75,6 +78,38 @@ fn one_command_undoes_changed_deleted_and_new_segments_with_the_values_and_anoth
     assert_eq!(all(), "mistake then mistake then ");
     let (code, said) = cluster.order(&["ctl", "revert", "--at", "-2d", "--segments", ""]);
     assert!(code == Some(3) && said.contains("reaches back only to"), "{said}");
+}
+
+#[test]
+fn a_revert_outlasts_a_short_outage_but_repeats_no_change_whose_outcome_is_unknown() {
+    let cluster = with_history();
+    write(&cluster, "shop", "then");
+    let then = settled(&cluster);
+    let revert = |faults: &[(&'static str, Fault)]| {
+        write(&cluster, "shop", "mistake");
+        write(&cluster, "new", "mistake");
+        let outage = Outage::before(cluster.proxy, faults);
+        let (code, said) = cluster.order(&[
+            "ctl",
+            "revert",
+            "--at",
+            &then,
+            "--segments",
+            "",
+            "--url",
+            &outage.url,
+        ]);
+        assert!(outage.is_over(), "{said}");
+        (code, said)
+    };
+
+    let requests = ["GET /segments/?", "?history", "POST /sql/shop", "?restore", "DELETE /"];
+    let (code, said) = revert(&requests.map(|text| (text, Fault::Unavailable)));
+    assert_eq!(code, Some(0), "{said}");
+    assert_eq!([read(&cluster, "shop"), read(&cluster, "new")], ["then", "404"]);
+
+    let (code, said) = revert(&[("?restore", Fault::OutcomeUnknown)]);
+    assert!(code == Some(6) && said.contains("outcome unknown"), "{said}");
 }
 
 #[test]
