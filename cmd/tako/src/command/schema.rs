@@ -258,7 +258,11 @@ async fn migrate(
             Applied::Done => count + 1,
             Applied::Deleted => break,
             Applied::Failed(error) => return Ok(Err(error)),
-            Applied::OutOfTurn => match server.progress_of(id, scripts).await? {
+            Applied::OutOfTurn { may_have_run } => match server.progress_of(id, scripts).await? {
+                // Only the answer to the last script was lost.
+                Ok(now) if may_have_run && now == count + 1 && now == scripts.count() => {
+                    return Ok(Ok(true));
+                }
                 Ok(now) if now != count => now,
                 Ok(_) => {
                     return Ok(Err("a script has changed the table tako_migrations".to_owned()));

@@ -8,7 +8,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, PROCESSORS, http, must_end, wait_for};
+use crate::{
+    outage::{Fault, Outage},
+    support::{Cluster, PROCESSORS, http, must_end, tako, wait_for},
+};
 
 const SEGMENTS: usize = 150;
 
@@ -91,6 +94,22 @@ fn each_script_runs_once_although_runs_and_a_node_are_killed() {
         sql(&cluster, "?prefix=shop/&strict", &json!({"sql": state, "reduce": reduce}).to_string());
     assert_eq!(all, json!([["1,2,3,4", 1, SEGMENTS]]));
     assert_eq!(sql(&cluster, "shopping", "SELECT name FROM sqlite_schema"), json!([["other"]]));
+}
+
+#[test]
+fn a_script_whose_answer_is_lost_counts_for_its_run() {
+    let (cluster, folder) = (Cluster::started(1), tempfile::tempdir().expect("a folder"));
+    create(&cluster, 2);
+    fs::write(folder.path().join("1_count.sql"), "INSERT INTO runs VALUES (1)").expect("written");
+    let outage = Outage::before(cluster.proxy, &[("foreign_keys=off", Fault::OutcomeUnknown)]);
+
+    let path = folder.path().to_str().expect("a plain name");
+    let done =
+        tako(&["schema", "apply", "--prefix=shop/", "--format=json", "-u", &outage.url, path]);
+
+    let report: Value = serde_json::from_slice(&done.stdout).unwrap_or_default();
+    assert!(outage.is_over() && report["migrated"] == 2, "{done:?}");
+    assert_eq!(sql(&cluster, "shop/000", "SELECT n FROM runs"), json!([[1]]));
 }
 
 #[test]

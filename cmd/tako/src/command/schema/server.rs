@@ -35,7 +35,10 @@ type Progress = Result<usize, String>;
 pub(super) enum Applied {
     Done,
     /// The segment has other scripts than was thought: by another run, or by a request that was repeated.
-    OutOfTurn,
+    OutOfTurn {
+        /// True if an earlier attempt of this request may have been committed.
+        may_have_run: bool,
+    },
     Deleted,
     Failed(String),
 }
@@ -69,11 +72,23 @@ impl SchemaServer {
         sql: &str,
         read: impl AsyncFn(Answer) -> Result<T, HttpError>,
     ) -> Result<Result<T, Refusal>, Failure> {
+        self.post_patiently(path, sql, read, &mut false).await
+    }
+
+    /// [`Self::post_and_read`], which sets `may_have_run` if it repeats a request that may have been carried out.
+    async fn post_patiently<T>(
+        &self,
+        path: &str,
+        sql: &str,
+        read: impl AsyncFn(Answer) -> Result<T, HttpError>,
+        may_have_run: &mut bool,
+    ) -> Result<Result<T, Refusal>, Failure> {
         let (url, mut until) = (&self.url, None);
         loop {
             let answered = async { read(self.post_once(path, sql).await?).await }.await;
             // A query on all segments may take longer than the patience lasts.
             let until = *until.get_or_insert_with(|| Instant::now() + PATIENCE);
+            *may_have_run |= answered.as_ref().is_err_and(leaves_outcome_open);
             let trouble = match answered {
                 Ok(body) => return Ok(Ok(body)),
                 Err(HttpError::Refused(refusal)) => match refusal.status.as_u16() {
@@ -219,12 +234,23 @@ impl SchemaServer {
         may_create: bool,
     ) -> Result<Applied, Failure> {
         let path = format!("{}?foreign_keys=off&create={may_create}", escaped(id));
-        Ok(match self.post(&path, &scripts.transaction(at)).await? {
+        let (sql, mut may_have_run) = (scripts.transaction(at), false);
+        let answer = self.post_patiently(&path, &sql, Answer::text, &mut may_have_run).await?;
+        Ok(match answer {
             Ok(_) => Applied::Done,
             Err(Refusal { status: StatusCode::NOT_FOUND, .. }) if !may_create => Applied::Deleted,
             Err(refusal) => scripts
                 .explain(at, &refusal.to_string())
-                .map_or(Applied::OutOfTurn, Applied::Failed),
+                .map_or(Applied::OutOfTurn { may_have_run }, Applied::Failed),
         })
+    }
+}
+
+/// True if the server may have carried a request out in spite of this error.
+fn leaves_outcome_open(error: &HttpError) -> bool {
+    match error {
+        HttpError::Malformed(_) | HttpError::Unreachable(_) => false,
+        HttpError::Unanswered(_) | HttpError::Cut { .. } => true,
+        HttpError::Refused(refusal) => matches!(refusal.status.as_u16(), 502 | 503),
     }
 }
