@@ -109,6 +109,14 @@ impl Server {
         }
     }
 
+    /// True if the cluster says that it keeps no history of values. It tells only tokens with the scope `monitor`, and
+    /// release 0.2.0 tells nobody.
+    pub(crate) fn lacks_history(&self) -> bool {
+        let answer = self.request(Method::GET, "/cluster").send();
+        let status: Result<serde_json::Value> = answer.and_then(|answer| answer.json());
+        status.is_ok_and(|it| it["safety"].get("values_since").is_some_and(|since| since.is_null()))
+    }
+
     /// The prefixes that the token opens, in words.
     fn token_prefixes(&self) -> Option<String> {
         let mut rights: serde_json::Value = self.document("/token").ok()?;

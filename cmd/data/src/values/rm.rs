@@ -57,6 +57,8 @@ struct Tally {
     missing: u64,
     superseded: u64,
     undo: Vec<String>,
+    /// True if the cluster is known to keep no history, so that no command can undo a deletion.
+    lacks_history: bool,
 }
 
 impl RmArgs {
@@ -68,6 +70,7 @@ impl RmArgs {
         if self.guard.dry_run {
             return self.list(&server);
         }
+        tally.lacks_history = server.lacks_history();
         let total = if self.guard.asks() { self.ask(&server)? } else { None };
         let done = match &self.prefix {
             Some(_) if total == Some(0) => Ok(()),
@@ -129,7 +132,7 @@ impl RmArgs {
         let sent = request.if_match(self.if_match.as_deref()).send_once();
         let answer = sent.map_err(|it| it.if_status(412, "it has another version, so it stays"))?;
         let (_, micros) = answer.version()?;
-        if tally.count(answer.is_superseded()) {
+        if tally.count(answer.is_superseded()) && !tally.lacks_history {
             tally.undo.extend(self.undo("key", key, micros));
         }
         Ok(())
@@ -152,7 +155,7 @@ impl RmArgs {
                 // One deletion goes first and is not repeated, so that its time is before that of all others.
                 let answer = server.request(Method::DELETE, &path_of(first)).send_once()?;
                 let micros = answer.version()?.1;
-                if tally.count(answer.is_superseded()) {
+                if tally.count(answer.is_superseded()) && !tally.lacks_history {
                     tally.undo.extend(self.undo("prefix", prefix, micros));
                 }
                 rest = others;
@@ -183,11 +186,14 @@ impl RmArgs {
     }
 
     fn report(&self, tally: &Tally) -> Result<()> {
-        let Tally { deleted, missing, superseded, undo } = tally;
+        let Tally { deleted, missing, superseded, undo, lacks_history } = tally;
         let json =
             json!({ "deleted": deleted, "missing": missing, "kept": superseded, "undo": undo });
         if self.common.format == Format::Text && !undo.is_empty() {
             note("an undo needs the setting `history`, which may lack writes of the last seconds");
+        }
+        if self.common.format == Format::Text && *lacks_history && 0 < *deleted {
+            note("the setting `history` is off, so only a backup can bring deleted values back");
         }
         self.common.format.print(&format!("deleted {}", counted(*deleted, "value")), &json)
     }

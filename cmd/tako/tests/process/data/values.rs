@@ -75,6 +75,23 @@ fn a_deletion_asks_at_a_terminal_and_its_hint_undoes_it() {
 }
 
 #[test]
+fn without_history_a_deletion_offers_no_undo() {
+    let mut cluster = Cluster::new(1);
+    cluster.more = "history: off\n".to_owned();
+    cluster.configure("1s", 1);
+    cluster.start();
+    let user = User::of(&cluster);
+    user.must("tako put a x; tako put b/1 x");
+    // A proxy may not have the node's report yet.
+    let node = format!("--url 127.0.0.1:{}", cluster.nodes[0].0);
+
+    let [_, notes] = user.run(&format!("tako rm a {node}"), 0);
+    assert!(notes.contains("only a backup") && !notes.contains("revert"), "{notes}");
+    let report = user.json(&format!("tako rm --prefix b/ {node}"));
+    assert!(report["deleted"] == 1 && report["undo"] == serde_json::json!([]), "{report}");
+}
+
+#[test]
 fn a_client_needs_only_the_authority_and_a_token_for_its_prefix() {
     let mut cluster = Cluster::new(1);
     let user = User::of(&cluster);
