@@ -209,6 +209,24 @@ async fn a_write_that_w_hold_waits_a_moment_for_replicas_that_do_not_judge_yet()
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_refusal_of_an_old_timestamp_names_a_restart_as_a_cause() {
+    let old = Write { timestamp_micros: Some(1), ..write() };
+    for is_held in [false, true] {
+        let fakes = fakes(3).await;
+        for replica in &fakes.replicas {
+            if is_held {
+                replica.answers(judges_from(usize::MAX));
+            } else {
+                let version = Version { micros: 2, ..Version::ZERO };
+                replica.answers(move |_| Some(Ok(Response::Put(PutOutcome::Promised { version }))));
+            }
+        }
+        let error = fakes.serving.put(&old, LONG).await.expect_err("it is below each floor");
+        assert!(error.to_string().contains("have just restarted"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_write_that_too_few_ever_judge_fails_within_its_time() {
     let fakes = fakes(3).await;
     for (replica, from) in fakes.replicas.iter().zip([1, usize::MAX, usize::MAX]) {

@@ -18,7 +18,9 @@ use crate::replication::{
 
 /// Milliseconds that a client waits if its timestamp is below a promise.
 const PROMISE_WAIT_MS: u64 = 1_000;
-pub(super) const RECOVERING: &str = "too many replicas are recovering";
+const RECOVERING: &str = "too many replicas are recovering";
+const RESTARTED: &str =
+    "nodes have just restarted and refuse old timestamps for up to 140 s; repeat the write later";
 /// Time to wait for the other replicas once one reported that the key moved, or a conditional write. A live
 /// replica has synced by then, or refused. A missing answer may cost the write its result, but no more.
 pub(super) const REST_WAIT: Duration = Duration::from_millis(100);
@@ -294,7 +296,16 @@ pub(super) fn of_own_replica(
 }
 
 /// The error of a write that must keep its version but met a promise above it. Usually that ends
-/// within seconds.
+/// within seconds. The answer of a replica does not tell a promise from the floor that a restart leaves.
 fn under_promise() -> RpcError {
-    RpcError::busy("a conditional write above this timestamp is under way", PROMISE_WAIT_MS)
+    let text = format!("a conditional write above this timestamp is under way, or {RESTARTED}");
+    RpcError::busy(text, PROMISE_WAIT_MS)
+}
+
+/// The reason why a write fails that stays [`Unjudged`]. A replica's floor keeps only an old version from counting.
+pub(super) fn why_unjudged(source: VersionSource) -> String {
+    match source {
+        VersionSource::Client => format!("{RECOVERING}, or {RESTARTED}"),
+        VersionSource::Own | VersionSource::WriteBack => RECOVERING.to_owned(),
+    }
 }

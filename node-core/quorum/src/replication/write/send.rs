@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{
     VersionSource,
     count::{
-        AckCount, Count, MaybeStored, Noted, PutResult, RECOVERING, REST_WAIT, TooFew, Unjudged,
-        WriteOutcome, of_own_replica,
+        AckCount, Count, MaybeStored, Noted, PutResult, REST_WAIT, TooFew, Unjudged, WriteOutcome,
+        of_own_replica, why_unjudged,
     },
 };
 use crate::{
@@ -104,7 +104,7 @@ impl QuorumClient {
             };
             let Some(pause) = pauses.next() else {
                 let count = AckCount { got, need };
-                let (reason, stored) = (RECOVERING.to_owned(), MaybeStored::Some(count));
+                let (reason, stored) = (why_unjudged(how.0), MaybeStored::Some(count));
                 return WriteOutcome::TooFew(TooFew { count, reason, busy: false, stored });
             };
             sleep(pause).await;
