@@ -13,7 +13,7 @@ use crate::{
     error::{DataError, Result},
     listing::{Listing, VALUES},
     output::{Format, List},
-    server::{CommonArgs, Method, Server},
+    server::{Answer, CommonArgs, Method, Server},
     terminal::{GuardArgs, Progress, confirm, note},
     text::{counted, escaped, exact_time, quoted, shown, size},
 };
@@ -128,8 +128,7 @@ impl RmArgs {
             tally.missing += 1;
             return Ok(());
         }
-        let request = server.request(Method::DELETE, &path_of(key));
-        let sent = request.if_match(self.if_match.as_deref()).send_once();
+        let sent = delete_once(server, key, self.if_match.as_deref());
         let answer = sent.map_err(|it| it.if_status(412, "it has another version, so it stays"))?;
         let (_, micros) = answer.version()?;
         if tally.count(answer.is_superseded()) && !tally.lacks_history {
@@ -153,7 +152,7 @@ impl RmArgs {
                 && let Some(((first, _), others)) = rest.split_first()
             {
                 // One deletion goes first and is not repeated, so that its time is before that of all others.
-                let answer = server.request(Method::DELETE, &path_of(first)).send_once()?;
+                let answer = delete_once(server, first, None)?;
                 let micros = answer.version()?.1;
                 if tally.count(answer.is_superseded()) && !tally.lacks_history {
                     tally.undo.extend(self.undo("prefix", prefix, micros));
@@ -219,6 +218,17 @@ impl Tally {
         }
         Ok(())
     }
+}
+
+/// Deletes a value. Only a request above the token's rate is repeated, because it has surely changed nothing.
+fn delete_once<'a>(server: &'a Server, key: &[u8], version: Option<&str>) -> Result<Answer<'a>> {
+    let path = path_of(key);
+    server.retrying(|| {
+        match server.request(Method::DELETE, &path).if_match(version).send_once() {
+            Err(error) if error.status == Some(429) => Err(error),
+            sent => Ok(sent),
+        }
+    })?
 }
 
 /// False if the key has no value. A token that only writes cannot know.

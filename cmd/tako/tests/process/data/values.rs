@@ -120,6 +120,18 @@ fn a_client_needs_only_the_authority_and_a_token_for_its_prefix() {
 }
 
 #[test]
+fn a_deletion_of_named_keys_keeps_to_the_rate_of_its_token() {
+    let mut cluster = Cluster::new(1);
+    let user = User::of(&cluster);
+    let token = user.json("tako token a --scope read --scope write --rate 1 --file tokens");
+    user.write("token", token["token"].as_str().expect("a token"));
+    cluster.arguments = vec![format!("--tokens={}", user.path("tokens").display())];
+    cluster.start();
+    user.must("tako put a x --token-file token");
+    assert_eq!(user.json("tako rm a --token-file token")["deleted"], 1);
+}
+
+#[test]
 fn an_undo_keeps_to_the_rate_of_its_token_and_slips_get_hints() {
     let mut cluster = Cluster::new(1);
     let user = User::of(&cluster);
