@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use tako_journal::{Blocking, Disk, read_up_to, replace_file};
+use tako_journal::{Blocking, Disk, read_up_to, replace_file, replace_file_like};
 use tako_node_core::configuration::config_store;
 use tako_types::{Lineage, config::Published, limits::CONFIGURATION_BYTES_MAX, text_of};
 
@@ -109,9 +109,9 @@ impl Files {
                 Err(error) => return Err(error),
             };
             if let Some(by_hand) = before.as_ref().filter(|it| !it.starts_with(MARK.as_bytes())) {
-                replace_file(disk, folder, &format!("{name}.before"), by_hand)?;
+                replace_file_like(disk, folder, &format!("{name}.before"), by_hand, path)?;
             }
-            replace_file(disk, folder, name, text.as_bytes())?;
+            replace_file_like(disk, folder, name, text.as_bytes(), path)?;
             Ok(before)
         };
         self.run(&self.config, replace).await
@@ -126,7 +126,7 @@ impl Files {
         let replace = move |disk: &dyn Disk, path: &Path| {
             let path = &disk.behind(path);
             let (folder, name) = folder_and_name(path)?;
-            replace_file(disk, folder, name, &content)
+            replace_file_like(disk, folder, name, &content, path)
         };
         self.run(&self.config, replace).await
     }

@@ -7,7 +7,7 @@
 use std::{
     any::Any,
     fmt, fs, io,
-    os::unix::fs::{FileExt, MetadataExt},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -29,6 +29,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
     }
     /// Creates a file; fails if the name exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
+    /// [`Self::create`], but the group and others get no permission that they lack for another file, if that exists.
+    fn create_like(&self, path: &Path, _model: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.create(path)
+    }
     /// Renames a file, replacing an existing one; or renames a folder.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
@@ -89,12 +93,36 @@ pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: usize) -> io::Result<
 /// # Errors
 /// The disk's error.
 pub fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    replace_by_draft(disk, dir, name, bytes, |draft| disk.create(draft))
+}
+
+/// [`replace_file`] with a new file that is as private as `model`; see [`Disk::create_like`].
+///
+/// # Errors
+/// The disk's error.
+pub fn replace_file_like(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+    bytes: &[u8],
+    model: &Path,
+) -> io::Result<()> {
+    replace_by_draft(disk, dir, name, bytes, |draft| disk.create_like(draft, model))
+}
+
+fn replace_by_draft(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+    bytes: &[u8],
+    create: impl Fn(&Path) -> io::Result<Arc<dyn DiskFile>>,
+) -> io::Result<()> {
     disk.create_dir(dir)?;
     let draft = dir.join(format!("{name}.tmp"));
-    let file = match disk.create(&draft) {
+    let file = match create(&draft) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             disk.remove(&draft)?;
-            disk.create(&draft)
+            create(&draft)
         }
         other => other,
     }?;
@@ -162,6 +190,14 @@ impl Disk for FsDisk {
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = fs::OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
+        Ok(Arc::new(FsFile(file)))
+    }
+
+    fn create_like(&self, path: &Path, model: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let Ok(model) = fs::metadata(model) else { return self.create(path) };
+        let mode = 0o600 | (model.mode() & 0o066);
+        let file =
+            fs::OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path)?;
         Ok(Arc::new(FsFile(file)))
     }
 

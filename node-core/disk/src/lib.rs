@@ -9,4 +9,6 @@ mod disk;
 pub mod fault;
 
 pub use blocking::{Blocking, Pace};
-pub use disk::{Disk, DiskFile, FsDisk, read_all, read_up_to, replace_file, write_all_at};
+pub use disk::{
+    Disk, DiskFile, FsDisk, read_all, read_up_to, replace_file, replace_file_like, write_all_at,
+};

@@ -36,7 +36,8 @@ pub use recover::{Damage, Recovered};
 #[cfg(any(test, feature = "testing"))]
 pub use tako_disk::fault;
 pub use tako_disk::{
-    Blocking, Disk, DiskFile, FsDisk, Pace, read_all, read_up_to, replace_file, write_all_at,
+    Blocking, Disk, DiskFile, FsDisk, Pace, read_all, read_up_to, replace_file, replace_file_like,
+    write_all_at,
 };
 pub use tako_types::config::Durability;
 pub use writer::{Pending, Writer};

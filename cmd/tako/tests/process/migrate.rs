@@ -1,6 +1,6 @@
 //! `tako migrate` with a cluster that serves.
 
-use std::thread;
+use std::{fs, os::unix::fs::PermissionsExt as _, thread};
 
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -61,6 +61,23 @@ pub(crate) fn must_have(proxy: u16, written: usize) {
 
 fn active(cluster: &Cluster) -> Value {
     json(cluster.coordinator, "/status").expect("it answers")["active_deployment"].clone()
+}
+
+#[test]
+fn a_private_configuration_file_stays_private_when_a_command_replaces_it() {
+    let mut cluster = started();
+    let file = cluster.config();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("its owner may");
+    let new = cluster.layout("t", &[2, 3, 4]);
+    cluster.start_by_hand("node", "n4");
+
+    cluster.must_order(&["migrate", "start", "--wait", "--to", &new]);
+
+    for ending in ["", ".before"] {
+        let path = format!("{}{ending}", file.display());
+        let mode = fs::metadata(&path).expect("a file").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600, "{path}");
+    }
 }
 
 #[test]
