@@ -10,7 +10,7 @@
 //! If the same machine opened the folder before, at the same path, the checks are skipped. The
 //! folder's lock then keeps other processes out.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use tako_flatbuf::{Callee, GossipState, PeerOptions, Peers, Request, Response};
@@ -24,7 +24,6 @@ use crate::recovery::ask_for_early_steps;
 /// Time limit of one request.
 const DEADLINE: Duration = Duration::from_secs(1);
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
-const EARLY_STEPS_AFTER: Duration = Duration::from_millis(50);
 /// A running node answers gossip at least every other second, so this long a silence means that
 /// it ended.
 const SILENT: Duration = Duration::from_millis(3_000);
@@ -37,12 +36,13 @@ const ON_ITS_WAY: Duration = Duration::from_millis(300);
 /// [`NodeError::Rival`] if another process runs as this node; [`NodeError::Stopped`].
 pub(super) async fn check(
     options: &NodeOptions,
-    current: &Published,
+    current: &Arc<Published>,
     cluster: ClusterId,
     shutdown: &CancellationToken,
 ) -> Result<(), NodeError> {
     let began = Instant::now();
-    let peers = Peers::new(options.network.clone(), PeerOptions::new(options.id.clone()));
+    let connect = || Peers::new(options.network.clone(), PeerOptions::new(options.id.clone()));
+    let (peers, mut early_steps) = (connect(), None);
     let rival = |how: String| NodeError::Rival { node: options.id.clone(), how };
     let own = async {
         let Some(address) = current.rpc_address(&options.id) else { return Ok(()) };
@@ -72,20 +72,23 @@ pub(super) async fn check(
                 return Err(rival(format!("{by} heard from it {} ms ago", ago.as_millis())));
             }
             tracing::debug!(%by, ?ago, "waiting until it is sure that an earlier process is gone");
+            early_steps.get_or_insert_with(|| {
+                let asking =
+                    ask_for_early_steps(connect(), current.clone(), cluster, options.id.clone());
+                tokio::spawn(shutdown.clone().run_until_cancelled_owned(asking))
+            });
             sleep(AGAIN_AFTER.min(SILENT - ago)).await;
         }
     };
-    let meanwhile = async {
-        // Most checks end at once, and would interrupt the steps.
-        sleep(EARLY_STEPS_AFTER).await;
-        Box::pin(ask_for_early_steps(&peers, current, cluster, &options.id)).await;
-        std::future::pending().await
-    };
-    tokio::select! {
-        never = meanwhile => never,
+    let checked = tokio::select! {
         () = shutdown.cancelled() => Err(NodeError::Stopped),
         checked = async { tokio::try_join!(own, others) } => checked.map(drop),
+    };
+    // After a passed check they go on, because a closed connection can interrupt a step.
+    if let (Err(_), Some(early_steps)) = (&checked, early_steps) {
+        early_steps.abort();
     }
+    checked
 }
 
 /// Least time since the node `by` heard from `of`.

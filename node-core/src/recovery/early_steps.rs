@@ -2,7 +2,10 @@
 //!
 //! This only saves time: `pull.rs` asks for any step that is left out here or fails. No request names a data folder.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures::{StreamExt, future::join_all, stream};
 use tako_flatbuf::{Callee, NodeState, Peers, Request, Response};
@@ -17,20 +20,21 @@ use crate::snapshotter::rendezvous;
 
 /// Has the other replicas take a step of each partition of `me` whose tail is long.
 pub(crate) async fn ask_for_early_steps(
-    peers: &Peers,
-    current: &Published,
+    peers: Peers,
+    current: Arc<Published>,
     cluster: ClusterId,
-    me: &NodeId,
+    me: NodeId,
 ) {
+    let (peers, current) = (&peers, &current);
     let call = |node: NodeId, deadline, request| async move {
         let peer = peers.get(current.rpc_address(&node)?);
         let callee = Callee { node: &node, cluster: Some(cluster) };
         peer.call_to(Some(callee), 0, deadline, None, &request).await.ok()
     };
-    let own = current.partitions_of(me);
+    let own = current.partitions_of(&me);
     let mut others: BTreeSet<_> =
         own.iter().flat_map(|p| current.placement(*p).writers()).collect();
-    others.remove(me);
+    others.remove(&me);
     let standing = |node| call(node, CALL_DEADLINE, Request::Standing { from: PartitionId(0) });
     let answers = join_all(others.iter().cloned().map(standing)).await;
     let mut long_at = BTreeMap::<PartitionId, Vec<NodeId>>::new();
