@@ -457,7 +457,7 @@ impl Node {
             .await;
         match marked {
             Ok(()) => tracing::error!(
-                "the journal failed: restart this node, and it recovers from the other replicas"
+                "the journal failed: restart this node, it will refill its data directory from the other replicas"
             ),
             Err(error) => tracing::error!("cannot mark the data folder for recovery: {error}"),
         }

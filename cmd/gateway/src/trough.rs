@@ -92,8 +92,10 @@ impl From<SegmentError> for TroughError {
     fn from(error: SegmentError) -> Self {
         // Trough calls a database a segment, and clients recognise a missing one by the text.
         let text = match &error {
-            SegmentError::Script(_) => error.to_string(),
-            _ => error.to_string().replace(" database", " segment"),
+            SegmentError::NotFound | SegmentError::NotCreated | SegmentError::Cold => {
+                error.to_string().replace("database", "segment")
+            }
+            _ => error.to_string(),
         };
         match error {
             SegmentError::Cold => {

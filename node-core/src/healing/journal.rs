@@ -86,7 +86,7 @@ impl Healer {
             );
             self.engine.findings().damage("the journal", text);
             self.find(format!(
-                "{damage}; {lost} of its entries exist nowhere else: restart this node, and it recovers from the other replicas"
+                "{damage}; {lost} of its entries exist nowhere else: restart this node, it will refill its data directory from the other replicas"
             ));
         }
         self.cover_everything().await;

@@ -264,7 +264,8 @@ impl Snapshotter {
             Err(StepError::Stopping) => {}
             Err(error) => {
                 self.slot(p).timing.lock().on_failure(error.to_string());
-                tracing::warn!(partition = p.0, "cannot write a snapshot: {error}");
+                // Alarms on the logs of earlier releases match `no step: `.
+                tracing::warn!(partition = p.0, "no step: cannot write a snapshot: {error}");
             }
         }
     }

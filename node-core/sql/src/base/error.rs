@@ -11,6 +11,11 @@ use tako_types::ErrorKind;
 pub(crate) const KEPT_BY_TRANSACTION: &str =
     "a VACUUM or an open transaction keeps this database from other writes; retry";
 
+/// True for [`KEPT_BY_TRANSACTION`], also in the words of release 0.2.0.
+pub(super) fn is_kept_by_transaction(text: &str) -> bool {
+    text.ends_with("from other writes; retry")
+}
+
 /// The reason why a request failed. Only [`Self::Unknown`] leaves open if it changed the segment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -108,5 +113,19 @@ impl SegmentError {
             ErrorKind::Invalid | ErrorKind::Busy => Self::Unavailable(error.message),
             _ => Self::Unknown(error.message),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_a_transaction_is_recognised_in_the_words_of_each_release() {
+        assert!(is_kept_by_transaction(KEPT_BY_TRANSACTION));
+        assert!(is_kept_by_transaction(
+            "an open transaction keeps this segment from other writes; retry"
+        ));
+        assert!(!is_kept_by_transaction("too many scripts wait for this database; retry"));
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tako_sqlite::{ScriptError, WRONG_ARGUMENTS};
 
-use super::error::{KEPT_BY_TRANSACTION, SegmentError};
+use super::error::{SegmentError, is_kept_by_transaction};
 
 /// SQLite's code for a transaction that has read, and cannot write after another one's commit.
 pub(crate) const BUSY_SNAPSHOT: i32 = 517;
@@ -188,7 +188,7 @@ impl From<SegmentError> for StreamError {
             SegmentError::Cold => ErrorCode::ReadOnly,
             SegmentError::NotCreated => ErrorCode::Forbidden,
             SegmentError::FileReplaced => return Self::busy(&error.to_string()),
-            SegmentError::Unavailable(text) if text == KEPT_BY_TRANSACTION => {
+            SegmentError::Unavailable(text) if is_kept_by_transaction(text) => {
                 return Self::busy(text);
             }
             _ => ErrorCode::Unavailable,

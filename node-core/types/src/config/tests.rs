@@ -245,7 +245,7 @@ fn every_contradiction_is_refused_with_path_line_and_remedy() {
         (
             "buckets_per_key: 2",
             "buckets_per_key: 4",
-            "deployments.d.hash.buckets_per_key: line 4, column 16: each key needs 4 buckets, but there are 3; add buckets or write a smaller number (without one it is 3)",
+            "deployments.d.hash.buckets_per_key: line 4, column 16: each key needs 4 node groups, but there are 3; add node groups or write a smaller number (without one it is 3)",
         ),
         (
             "buckets_per_key: 2",
