@@ -126,6 +126,21 @@ async fn parameters_and_a_repeated_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_import_gets_the_first_answer_also_if_that_created_the_table() {
+    let place = Place::one().await;
+    let (path, file) = ("/segments/i?import=t", b"n;day\n1,5;31.01.2024\n");
+    for key in ["Idempotency-Key: creates\r\n", "Idempotency-Key: adds\r\n"] {
+        let first = place.ask("POST", path, key, file).await;
+        let second = place.ask("POST", path, key, file).await;
+        assert_eq!((first.status, second.status), (200, 200), "{}", second.text());
+        assert_eq!(first.json(), second.json());
+        let other = place.ask("POST", path, key, b"n;day\n2,5;31.01.2024\n").await;
+        other.problem(422, "another body");
+    }
+    assert_eq!(ok(&place, "i", "SELECT n FROM t").await["rows"], json!([[1.5], [1.5]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_long_result_is_sent_piece_by_piece() {
     let place = Place::one().await;
     ok(&place, "long", "CREATE TABLE t (x)").await;

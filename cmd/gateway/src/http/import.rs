@@ -5,6 +5,8 @@
 
 mod long;
 
+use std::fs::File;
+
 use axum::{
     Json,
     body::Body,
@@ -13,6 +15,7 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::json;
+use tako_flatbuf::Condition;
 use tako_import::{COLUMNS_QUERY, Column, Import, ImportError, Options};
 use tako_node_core::budget::Share;
 use tako_segments::{SCRIPT_COPIES, Script, SegmentError, SegmentId};
@@ -41,6 +44,16 @@ const SQL_BYTES_MAX: usize = 32 << 20;
 /// Memory for reading a file, and for the rows that are under way.
 const READING_BYTES: usize = 8 << 20;
 
+/// What a request asks for, besides its file.
+#[derive(Clone)]
+struct ImportRequest {
+    table: String,
+    options: Options,
+    condition: Option<Condition>,
+    /// Its script, still without statements.
+    script: Script,
+}
+
 pub(super) async fn import(
     gateway: &Gateway,
     head: &Parts,
@@ -59,26 +72,60 @@ pub(super) async fn import(
     if condition.as_ref().is_some_and(|condition| !condition.holds(version)) {
         return Err(SegmentError::Exists.into());
     }
+    let may_have_created = key.is_some() && !columns.is_empty();
+    let request = ImportRequest { table, options, condition, script: Script { key, ..usual } };
+    let key_reused = match load(gateway, id, request.clone(), &file, columns).await {
+        Err(problem)
+            if may_have_created && problem.status() == StatusCode::UNPROCESSABLE_ENTITY =>
+        {
+            problem
+        }
+        loaded => return loaded,
+    };
+    // A key belongs to a script. If the first request created the table, its script and its notes were those for a new
+    // table. That script cannot add the rows twice even if the key expires meanwhile, because its `CREATE TABLE` fails.
+    match load(gateway, id, request, &file, Vec::new()).await {
+        Err(problem)
+            if matches!(
+                problem.status(),
+                StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE
+            ) =>
+        {
+            Err(key_reused)
+        }
+        repeated => repeated,
+    }
+}
+
+/// Loads the file into a table that has these columns. Without any, it creates the table.
+async fn load(
+    gateway: &Gateway,
+    id: &SegmentId,
+    ImportRequest { table, options, condition, script }: ImportRequest,
+    file: &File,
+    columns: Vec<Column>,
+) -> Result<Response, Problem> {
+    let file = file.try_clone().map_err(|error| internal(&error))?;
     let reading = share_for(gateway, READING_BYTES.min(gateway.budget().bytes())).await?;
     let read = spawn_blocking(move || Import::new(file, &table, &columns, &options));
     let mut import = read.await.map_err(|error| internal(&error))??;
     let answer = Json(json!({ "rows": import.rows, "notes": import.notes }));
     // One script shares its commit with others, tells its version, and can have a key.
     let script_bytes = SCRIPT_COPIES * import.sql_bytes;
-    let room = gateway.budget().bytes() / if key.is_some() { 1 } else { 2 };
+    let room = gateway.budget().bytes() / if script.key.is_some() { 1 } else { 2 };
     if SQL_BYTES_MAX < import.sql_bytes || room < script_bytes {
-        if key.is_some() {
+        if script.key.is_some() {
             let text = "the file is too long for an Idempotency-Key; send If-Match with the database's ETag instead";
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too large").detail(text));
         }
-        Box::pin(long::load(gateway, (id, usual.token), condition, import)).await?;
+        Box::pin(long::load(gateway, (id, script.token), condition, import)).await?;
         return Ok(answer.into_response());
     }
     // Nobody waits for memory while holding some.
     drop(reading);
     let _share = share_for(gateway, script_bytes).await?;
     let sql = spawn_blocking(move || import.script()).await.map_err(|error| internal(&error))??;
-    let script = Script { sql, key, ..usual };
+    let script = Script { sql, ..script };
     let version = match script.sql.is_empty() {
         true => None,
         false => {

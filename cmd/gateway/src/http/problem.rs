@@ -24,6 +24,10 @@ impl Problem {
         Self { status, title, detail: String::new(), field: None, advice: None }
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(crate) fn detail(mut self, detail: impl Into<String>) -> Self {
         self.detail = detail.into();
         self
