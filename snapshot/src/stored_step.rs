@@ -135,7 +135,7 @@ impl Shared {
     }
 
     /// `asked` has the answers of earlier calls.
-    async fn has_tables(
+    pub(crate) async fn has_tables(
         &self,
         p: PartitionId,
         manifest: &VersionedManifest,

@@ -14,7 +14,7 @@
 //! Only one process at a time may work on a backup of a given name.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     time::Duration,
 };
 
@@ -78,10 +78,11 @@ impl Backups {
     /// Creates a backup of the newest step of every partition, and of the log on top of it. A gap in the log is no error,
     /// but part of the result.
     ///
-    /// Limits/cost: independent of the size of the data. Each partition that has a step costs one PUT, two
-    /// LIST and about ten GET. The log adds a LIST, and a PUT if it has writes of the partition.
+    /// Limits/cost: reads no values of the steps. Each partition that has a step costs one PUT, two LIST, about
+    /// ten GET, and one HEAD for each table. The log adds a LIST, and a PUT if it has writes of the partition.
     ///
     /// # Errors
+    /// [`BackupError::Damaged`] if a table is missing.
     /// [`BackupError::Exists`] if a backup of that name exists. [`BackupError::TookTooLong`] if the create
     /// exceeded its time limit. After any other error, the backup may exist or not; [`Self::find`] tells. A
     /// repeat removes the rest of an earlier attempt.
@@ -132,6 +133,10 @@ impl Backups {
         if let Err(error) =
             self.accepted_losses(stepped, &partitions).and(self.check_age(created_micros))
         {
+            self.unmark_all(ids(&partitions)).await;
+            return Err(error);
+        }
+        if let Err(error) = self.check_tables(partitions.clone()).await {
             self.unmark_all(ids(&partitions)).await;
             return Err(error);
         }
@@ -279,6 +284,30 @@ impl Backups {
             self.store().create(&path, counts.encode()).await?;
         }
         Ok(())
+    }
+
+    /// Fails unless the store has every table of these steps.
+    async fn check_tables(
+        &self,
+        steps: BTreeMap<PartitionId, HeldStep>,
+    ) -> Result<(), BackupError> {
+        let check = |(p, held): (PartitionId, HeldStep)| async move {
+            self.check_tables_of(p, held.checkpoint).await.map_err(BackupError::of(p))
+        };
+        stream::iter(steps).map(check).buffer_unordered(AT_ONCE).try_collect().await
+    }
+
+    async fn check_tables_of(
+        &self,
+        p: PartitionId,
+        checkpoint: Checkpoint,
+    ) -> Result<(), SnapshotError> {
+        let shared = &self.snapshots.shared;
+        let admin = shared.admin(p);
+        let read = async { Ok(admin.read_manifest(Some(checkpoint.manifest)).await?) };
+        let manifest = bounded(STORE_DEADLINE, read).await?.ok_or(SnapshotError::Gone)?;
+        let has_all = shared.has_tables(p, &manifest, &mut HashMap::new()).await?;
+        if has_all { Ok(()) } else { Err(SnapshotError::Gone) }
     }
 
     /// Fails if a create has exceeded its time limit.

@@ -406,3 +406,24 @@ async fn a_create_that_stood_still_while_its_document_was_written_takes_it_back(
     assert_eq!(error.kind(), ErrorKind::Deadline, "{error}");
     is_nothing_left_of_it(&world).await;
 }
+
+#[tokio::test]
+async fn no_backup_is_made_of_a_step_that_lacks_a_table() {
+    let world = World::memory();
+    world.named().await;
+    let node = world.node().await;
+    let mut writer = node.writer(P).await.expect("a writer");
+    writer.step(step(vec![row(&key_of_p(0), 1, "x", true)], 1)).await.expect("a step");
+    let folder = "partitions/5-3/db/compacted";
+    let first = world.store.names(folder).await.expect("a list").remove(0);
+    // The newer table has the meta row, so the step opens without the first one.
+    writer.step(step(vec![row(&key_of_p(1), 2, "y", true)], 2)).await.expect("a step");
+    writer.close().await;
+    node.close().await;
+    world.store.delete(&world.store.path(&format!("{folder}/{first}"))).await.expect("deleted");
+
+    let backups = world.backups().await;
+    let error = backups.create(&name("b"), About::default(), &|_| {}).await.expect_err("refused");
+    assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
+    is_nothing_left_of_it(&world).await;
+}
