@@ -86,7 +86,7 @@ impl<'a> PastValues<'a> {
         selection: &'a Selection,
     ) -> Result<Self, UndoError> {
         let records = PastRecords::open(backups, p, state, |key| selection.has_value(key)).await?;
-        let prefix = selection.text.clone().into();
+        let prefix = selection.bytes.clone().into();
         let range = Some(ListRange { namespace: NAMESPACE_VALUES, prefix, after: None });
         Ok(Self { selection, records, range, page: VecDeque::new(), last: None })
     }

@@ -29,24 +29,20 @@ const CLOCKS_APART: Duration = Duration::from_millis(100);
 /// The keys or segments to revert.
 #[derive(Debug, Clone)]
 pub struct Selection {
-    /// A prefix, or a whole name.
-    pub text: String,
+    /// A prefix, or a whole name. That of a key need not be UTF-8.
+    pub bytes: Vec<u8>,
     /// True for a whole name.
     pub is_one: bool,
 }
 
 impl Selection {
     pub(crate) fn has(&self, name: &[u8]) -> bool {
-        if self.is_one {
-            name == self.text.as_bytes()
-        } else {
-            name.starts_with(self.text.as_bytes())
-        }
+        if self.is_one { name == self.bytes.as_slice() } else { name.starts_with(&self.bytes) }
     }
 
     /// A short name that no other selection has.
     pub(crate) fn digest(&self) -> String {
-        format!("{:016x}", xxh3_64_with_seed(self.text.as_bytes(), self.is_one.into()))
+        format!("{:016x}", xxh3_64_with_seed(&self.bytes, self.is_one.into()))
     }
 
     pub(crate) fn has_value(&self, key: &StoredKey) -> bool {

@@ -137,8 +137,8 @@ pub async fn point_of(
 
 /// Fails if a shorter window may have dropped deleted segments of that time. Nodes then refuse any query on many segments,
 /// so this one has a prefix that hardly any id has.
-async fn check_traces(server: &dyn Server, prefix: &str, at_micros: u64) -> Result<(), UndoError> {
-    let path = format!("/sql/?prefix={}{at_micros}&at={at_micros}", escaped(prefix.as_bytes()));
+async fn check_traces(server: &dyn Server, prefix: &[u8], at_micros: u64) -> Result<(), UndoError> {
+    let path = format!("/sql/?prefix={}{at_micros}&at={at_micros}", escaped(prefix));
     let answer = server.ask(request(Method::POST, &path), Bytes::from_static(b"SELECT 1")).await?;
     if answer.status() != StatusCode::GONE {
         return Ok(());
@@ -266,7 +266,7 @@ impl Plan {
             return Err(UndoError::new(ErrorKind::NotFound, text));
         }
         if !selection.is_one {
-            check_traces(revert.server, &selection.text, start.at_micros).await?;
+            check_traces(revert.server, &selection.bytes, start.at_micros).await?;
         }
         let mut listed = BTreeMap::new();
         for (options, exists) in [("", true), ("&deleted", false)] {

@@ -119,10 +119,7 @@ impl dyn Server + '_ {
         selection: &Selection,
     ) -> Result<Vec<(Bytes, Version)>, UndoError> {
         let limit = if selection.is_one { 1 } else { PAGE };
-        let first = format!(
-            "/{list}/?prefix={}&limit={limit}{options}",
-            escaped(selection.text.as_bytes())
-        );
+        let first = format!("/{list}/?prefix={}&limit={limit}{options}", escaped(&selection.bytes));
         let broken = || UndoError::unavailable("the listing was cut off");
         let (mut all, mut path) = (Vec::new(), first.clone());
         loop {

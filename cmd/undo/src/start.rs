@@ -32,10 +32,14 @@ pub(crate) struct Notes<'a> {
 
 impl<'a> Notes<'a> {
     pub(crate) fn of(backups: &'a Backups, order: &Order) -> Self {
+        // UTF-8 must be a JSON string, so that earlier releases find the same name.
+        let word = |selection: &Selection| match std::str::from_utf8(&selection.bytes) {
+            Ok(text) => json!(text),
+            Err(_) => json!(selection.bytes),
+        };
         let words = |selection: &Option<Selection>| {
-            [false, true].map(|is_one| {
-                json!(selection.as_ref().filter(|it| it.is_one == is_one).map(|it| &it.text))
-            })
+            [false, true]
+                .map(|is_one| json!(selection.as_ref().filter(|it| it.is_one == is_one).map(word)))
         };
         let mut all = vec![json!(order.at)];
         all.extend(words(&order.values));

@@ -161,7 +161,7 @@ struct Run<'a> {
 }
 
 fn order_of(at_micros: u64, is_dry_run: bool) -> RevertOrder {
-    let all = Some(Selection { text: String::new(), is_one: false });
+    let all = Some(Selection { bytes: Vec::new(), is_one: false });
     RevertOrder {
         at: format_time(at_micros),
         values: all.clone(),

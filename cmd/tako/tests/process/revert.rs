@@ -3,7 +3,11 @@
 mod exact;
 mod segments;
 
-use std::process::{Command, Stdio};
+use std::{
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt as _,
+    process::{Command, Stdio},
+};
 
 use serde_json::{Value, json};
 use tako_types::{Clock as _, SystemClock};
@@ -196,4 +200,25 @@ fn a_time_whose_deleted_segments_an_earlier_window_has_dropped_is_refused() {
         command(&cluster, &["--at", &then, "--segments", "shop/"]).output().expect("it runs");
     let said = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.code() == Some(3) && said.contains("was shorter"), "{done:?}");
+}
+
+#[test]
+fn a_key_and_a_prefix_need_not_be_utf_8() {
+    let cluster = with_history();
+    let keys = ["a%FF", "a%FFb", "a%FE"];
+    for key in keys {
+        must_put(cluster.proxy, key, "then");
+    }
+    let then = stored(&cluster);
+    for key in keys {
+        must_put(cluster.proxy, key, "mistake");
+    }
+    for (option, expected) in
+        [("--key", ["then", "mistake", "mistake"]), ("--prefix", ["then", "then", "mistake"])]
+    {
+        let mut command = command(&cluster, &["--at", &then, option]);
+        let done = command.arg(OsStr::from_bytes(b"a\xff")).output().expect("it runs");
+        assert!(done.status.success(), "{done:?}");
+        assert_eq!(keys.map(|key| must_get(cluster.proxy, key).unwrap_or_default()), expected);
+    }
 }

@@ -4,9 +4,14 @@
 
 mod show;
 
-use std::{cell::RefCell, path::PathBuf, process::ExitCode};
+use std::{
+    cell::RefCell, ffi::OsString, os::unix::ffi::OsStringExt as _, path::PathBuf, process::ExitCode,
+};
 
-use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
+use clap::{
+    ArgGroup, Args,
+    builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser},
+};
 use tako_types::{ErrorKind, SystemClock};
 use tako_undo::{Order, Revert, Selection};
 use tokio::time::Instant;
@@ -49,11 +54,11 @@ pub(super) struct RevertArgs {
     all: bool,
     /// Revert the keys with this prefix; '' means all
     #[arg(long, value_name = "PREFIX", group = "selection")]
-    prefix: Option<String>,
+    prefix: Option<OsString>,
     /// Revert only this key
     #[arg(long, value_name = "KEY", group = "selection", conflicts_with = "prefix")]
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    key: Option<String>,
+    #[arg(value_parser = key_parser())]
+    key: Option<OsString>,
     /// Revert the databases with this prefix; '' means all
     #[arg(long = "databases", alias = "segments", value_name = "PREFIX", group = "selection")]
     segments: Option<String>,
@@ -89,16 +94,28 @@ pub(super) struct RevertArgs {
     output: Output,
 }
 
+/// Parses a key of any bytes. An empty one often comes from a variable that is not set.
+fn key_parser() -> impl TypedValueParser<Value = OsString> {
+    OsStringValueParser::new().try_map(|key| match key.is_empty() {
+        true => Err("a value is required".to_owned()),
+        false => Ok(key),
+    })
+}
+
 impl RevertArgs {
     fn order(&self) -> Order {
-        let selection = |prefix: &Option<String>, one: &Option<String>| {
-            let text = one.clone().or(prefix.clone()).or(self.all.then(String::new))?;
-            Some(Selection { text, is_one: one.is_some() })
+        let selection = |prefix: Option<OsString>, one: Option<OsString>| {
+            let is_one = one.is_some();
+            let bytes = one.or(prefix).or(self.all.then(OsString::new))?.into_vec();
+            Some(Selection { bytes, is_one })
         };
         Order {
             at: self.at.clone(),
-            values: selection(&self.prefix, &self.key),
-            segments: selection(&self.segments, &self.segment),
+            values: selection(self.prefix.clone(), self.key.clone()),
+            segments: selection(
+                self.segments.clone().map(OsString::from),
+                self.segment.clone().map(OsString::from),
+            ),
             is_dry_run: self.dry_run,
             begins_anew: self.anew,
         }

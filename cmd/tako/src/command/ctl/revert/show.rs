@@ -46,6 +46,14 @@ pub(in crate::command::ctl) fn quoted(word: &str) -> String {
     }
 }
 
+/// [`quoted`] for a name that may not be UTF-8.
+fn quoted_bytes(name: &[u8]) -> String {
+    match std::str::from_utf8(name) {
+        Ok(text) => quoted(text),
+        Err(_) => format!("$'{}'", name.escape_ascii()),
+    }
+}
+
 impl<'a> Shown<'a> {
     pub(super) fn new(order: &'a Order, output: Output, token_file: Option<&'a Path>) -> Self {
         Self { order, output, token_file, undo_micros: None, segments: Vec::new() }
@@ -99,18 +107,18 @@ impl<'a> Shown<'a> {
             command += &format!(" --token-file {}", quoted(&file.to_string_lossy()));
         }
         let (values, segments) = (&self.order.values, &self.order.segments);
-        if [values, segments].iter().all(|it| it.as_ref().is_some_and(|it| it.text.is_empty())) {
+        if [values, segments].iter().all(|it| it.as_ref().is_some_and(|it| it.bytes.is_empty())) {
             return command + " --all";
         }
         for (selection, options) in
             [(values, ["prefix", "key"]), (segments, ["databases", "database"])]
         {
             if let Some(selection) = selection {
-                let between = if selection.text.starts_with('-') { '=' } else { ' ' };
+                let between = if selection.bytes.starts_with(b"-") { '=' } else { ' ' };
                 command += &format!(
                     " --{}{between}{}",
                     options[usize::from(selection.is_one)],
-                    quoted(&selection.text)
+                    quoted_bytes(&selection.bytes)
                 );
             }
         }
@@ -140,13 +148,13 @@ impl<'a> Shown<'a> {
                 ". A purged one needs tako ctl restore --database",
             ),
         ] {
-            let named = selection.as_ref().map(|it| &it.text).filter(|text| !text.is_empty());
-            if let Some(text) =
+            let named = selection.as_ref().map(|it| &it.bytes).filter(|name| !name.is_empty());
+            if let Some(name) =
                 named.filter(|_| counts == Counts::default() && report.failed.is_empty())
             {
                 eprintln!(
                     "no {kind} matches {}, neither at that time nor now; check the spelling{more}",
-                    quoted(text)
+                    quoted_bytes(name)
                 );
             }
         }
@@ -190,5 +198,16 @@ impl<'a> Shown<'a> {
             report.undo_micros.map(|micros| format!("to undo this: {}", self.undo_command(micros))),
         );
         print(&lines.join("\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::quoted_bytes;
+
+    #[test]
+    fn a_name_of_any_bytes_is_one_word_for_the_shell() {
+        assert_eq!(quoted_bytes(b"a b"), "'a b'");
+        assert_eq!(quoted_bytes(b"it's\xff"), r"$'it\'s\xff'");
     }
 }
