@@ -9,9 +9,11 @@ use std::{
     time::Duration,
 };
 
+use tako_types::config::{Config, Published};
+
 use crate::{
     migrate::{must_serve, started, while_writing},
-    support::{Cluster, free_port, json, must_get, must_put, wait_for},
+    support::{Cluster, free_port, http, json, must_get, must_put, tako, wait_for},
 };
 
 /// Timeout for an awaited event.
@@ -279,4 +281,19 @@ fn a_cluster_without_a_coordinator_serves_and_is_reconfigured_from_a_new_one() {
     let (http, rpc) = cluster.nodes[3];
     cluster.must_order(&["ctl", "attach", &format!("127.0.0.1:{http}:{rpc}")]);
     assert_eq!(must_get(cluster.proxy, "alone").as_deref(), Some("value"));
+}
+
+#[test]
+fn the_configuration_in_force_is_printed_as_a_valid_file() {
+    let cluster = Cluster::started(3);
+    let coordinator = format!("127.0.0.1:{}", cluster.coordinator);
+    let (_, body) = http("GET", cluster.coordinator, "/configuration", b"").expect("it answers");
+    let in_force = Published::decode(&body).expect("a document").config;
+    for format in ["text", "json"] {
+        let done = tako(&["ctl", "config", "--format", format, "-c", &coordinator]);
+        assert!(done.status.success(), "{done:?}");
+        let file = Config::parse(&String::from_utf8_lossy(&done.stdout)).expect("a valid file");
+        assert_eq!(file.to_canonical_json(), in_force.to_canonical_json());
+        assert_eq!(file.epoch, None);
+    }
 }

@@ -5,6 +5,7 @@ mod activate;
 mod apply;
 mod attach;
 mod backup;
+mod config;
 mod detach;
 mod files;
 mod layout;
@@ -35,7 +36,10 @@ use crate::{
 };
 
 const GROUPS: [Group; 4] = [
-    ("Look at the cluster", &["status", "top", "stat", "log", "ring", "locate", "safe-to-stop"]),
+    (
+        "Look at the cluster",
+        &["status", "top", "stat", "log", "config", "ring", "locate", "safe-to-stop"],
+    ),
     ("Change the cluster", &["apply", "attach", "detach", "replace", "activate", "deactivate"]),
     ("Keep and repair data", &["backup", "restore", "revert", "scrub", "replay", "files"]),
     ("Reach values through a coordinator", &["get", "put", "delete", "ls", "watch"]),
@@ -91,6 +95,8 @@ enum CtlCommand {
     Locate(locate::LocateArgs),
     /// Show the share of the partitions that each node group has
     Ring(ring::RingArgs),
+    /// Print the configuration in force as a configuration file
+    Config(config::ShowConfigArgs),
     /// Check if nodes may be stopped now
     SafeToStop(safe_to_stop::SafeArgs),
     /// Make, list, show, verify and delete backups
@@ -129,6 +135,7 @@ pub(crate) async fn run(args: CtlArgs) -> Result<ExitCode, Failure> {
         CtlCommand::Files(args) => files::run(args).await,
         CtlCommand::Locate(args) => locate::run(args).await,
         CtlCommand::Ring(args) => ring::run(args).await,
+        CtlCommand::Config(args) => config::run(args).await,
         CtlCommand::SafeToStop(args) => safe_to_stop::run(args).await,
         CtlCommand::Backup(args) => backup::run(args).await,
         CtlCommand::Restore(args) => restore::run(args).await,
