@@ -80,8 +80,8 @@ step_format() { cargo fmt --all --check; }
 step always rules 'each edit of tests/rules still matches the source code'
 step_rules() { tests/rules/run --check; }
 
-step always links 'the links and paths in the manual lead somewhere'
-step_links() { tests/manual/links; }
+step always links 'the links and paths in the manual lead somewhere, its index is complete, and its words are standard'
+step_links() { tests/manual/links && tests/manual/pages; }
 
 step always generated 'generated code matches the flatbuffers schemas'
 step_generated() {

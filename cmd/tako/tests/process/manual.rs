@@ -29,7 +29,13 @@ fn each_command_of_the_tutorial_prints_what_the_page_shows() {
 #[test]
 #[ignore = "needs Python, curl and jq"]
 fn the_examples_for_values_print_what_the_pages_show() {
-    follow(&["guides/http.md", "guides/changes.md", "guides/command-line.md", "reference/http.md"]);
+    follow(&[
+        "guides/http.md",
+        "guides/changes.md",
+        "guides/command-line.md",
+        "guides/memcached.md",
+        "reference/http.md",
+    ]);
 }
 
 #[test]
@@ -41,6 +47,7 @@ fn the_examples_for_databases_print_what_the_pages_show() {
         "guides/import.md",
         "guides/customers.md",
         "guides/from-turso.md",
+        "guides/files.md",
         "reference/sql.md",
     ]);
 }
