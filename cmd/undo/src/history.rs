@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tako_coordinator::{Nodes, newest_steps, step_all};
 use tako_segments::{Moment, SegmentError, SegmentId, SqliteFile, format_time, parse_moment};
 use tako_snapshot::{
-    backup::{Backups, KeyFilter, Observer, PastState, PointInTime},
+    backup::{Backups, KeyFilter, Observer, PastState, PointInTime, Progress},
     late_after,
 };
 use tako_types::{
@@ -14,7 +14,7 @@ use tako_types::{
 };
 use tokio::time::timeout;
 
-use crate::{UndoError, past::PastRecords};
+use crate::{UndoError, gap, past::PastRecords};
 
 /// Longest wait for the steps that the nodes were asked for.
 const STEPS_MAX: Duration = Duration::from_secs(30);
@@ -76,6 +76,18 @@ impl History<'_> {
         Ok(PointInTime { at_micros, kept_micros: now_micros.saturating_sub(window) })
     }
 
+    /// The state of each partition at a time. A command searches several times, so `doing` tells the operator what for.
+    pub(crate) async fn states_at(
+        &self,
+        point: PointInTime,
+        doing: &'static str,
+    ) -> Result<BTreeMap<PartitionId, PastState>, UndoError> {
+        let observe = self.observe;
+        let named = move |progress: Progress| observe(Progress { doing, ..progress });
+        let states = self.backups.states_at(point, &named).await?;
+        Ok(states)
+    }
+
     /// Asks the nodes to store their writes now. Returns true if they all have.
     pub(crate) async fn hurry(&self) -> bool {
         let Some(document) = self.document else { return false };
@@ -97,7 +109,7 @@ impl History<'_> {
         is_selected: KeyFilter<'_>,
         checked_micros: Option<u64>,
     ) -> Result<State, UndoError> {
-        let partitions = self.backups.states_at(point, self.observe).await?;
+        let partitions = self.states_at(point, "finding the past state").await?;
         let mut state = self.measure(point, partitions, is_selected).await?;
         match checked_micros {
             Some(micros) => {
@@ -122,11 +134,11 @@ impl History<'_> {
         let end_of = |partitions: &BTreeMap<PartitionId, PastState>| {
             partitions.values().map(|state| state.newest_micros).max().unwrap_or_default()
         };
-        let mut partitions = self.backups.states_at(point, self.observe).await?;
+        let mut partitions = self.states_at(point, "finding the past state").await?;
         let mut is_stored = at_micros + self.late_after().as_micros() as u64 <= end_of(&partitions)
             || self.document.is_some_and(Published::is_asleep);
         if !is_stored && let Some(steps) = self.steps_of_all_writes().await {
-            partitions = self.backups.states_at(point, self.observe).await?;
+            partitions = self.states_at(point, "adding the newest writes").await?;
             // This store may be an old copy of the one that the nodes write.
             let newest = |p| partitions.get(p).map(|state| state.newest_step).unwrap_or_default();
             is_stored = steps.iter().all(|(p, step)| *step <= newest(p));
@@ -173,30 +185,31 @@ impl History<'_> {
         Ok(State { point, reached_micros: reached.unwrap_or(point.at_micros), partitions })
     }
 
-    /// The last time before a gap that is not in another one, as far as the store tells.
-    async fn time_before_gaps(&self, state: &State, is_selected: KeyFilter<'_>) -> u64 {
-        let mut point = PointInTime { at_micros: state.reached_micros, ..state.point };
-        while let Ok(partitions) = self.backups.states_at(point, self.observe).await
-            && let Ok(earlier) = self.measure(point, partitions, is_selected).await
-            && self.is_refused(&earlier)
-        {
-            point.at_micros = earlier.reached_micros;
-        }
-        point.at_micros
+    /// The start of the gap in which a time lies; `None` if the time is accepted.
+    async fn gap_at(
+        &self,
+        point: PointInTime,
+        is_selected: KeyFilter<'_>,
+    ) -> Result<Option<u64>, UndoError> {
+        let partitions =
+            self.states_at(point, "the history has a gap; trying an earlier time").await?;
+        let state = self.measure(point, partitions, is_selected).await?;
+        Ok(self.is_refused(&state).then_some(state.reached_micros))
     }
 
     async fn refuse_gap(&self, state: &State, is_selected: KeyFilter<'_>) -> Result<(), UndoError> {
         if !self.is_refused(state) {
             return Ok(());
         }
-        let (at, reached) = (format_time(state.point.at_micros), format_time(state.reached_micros));
-        let earlier = format_time(Box::pin(self.time_before_gaps(state, is_selected)).await);
+        let (point, start_micros) = (state.point, state.reached_micros);
+        let gap_at =
+            move |at_micros: u64| self.gap_at(PointInTime { at_micros, ..point }, is_selected);
+        let late_micros = self.late_after().as_micros() as u64;
+        // The search fails if it leaves the window. The gap is still the reason to report.
+        let offered = Box::pin(gap::time_before_gaps(start_micros, late_micros, gap_at)).await.ok();
         Err(UndoError::new(
             ErrorKind::NotFound,
-            format!(
-                "the store has no state of {at}, because writes did not reach it from {reached} on; give --at \
-                 {earlier}, or --accept-gap for all that is known of {at}"
-            ),
+            gap::refusal(point.at_micros, start_micros, offered),
         ))
     }
 

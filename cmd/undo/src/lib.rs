@@ -9,6 +9,7 @@
 //! Reasons: docs/decisions/0041-undo.md.
 
 mod error;
+mod gap;
 mod history;
 mod past;
 mod report;

@@ -81,8 +81,9 @@ impl Present {
         let (history, mut done, mut until) = (revert.history, BTreeSet::new(), None);
         loop {
             let now = clock.now_micros();
-            let states =
-                history.backups.states_at(history.point(now, now)?, history.observe).await?;
+            let states = history
+                .states_at(history.point(now, now)?, "checking that the present values are saved")
+                .await?;
             for (p, state) in &states {
                 if !done.contains(p) {
                     let mut values =
@@ -185,7 +186,7 @@ impl Plan {
             }
             values.close().await;
             (revert.history.observe)(Progress {
-                doing: "reverting",
+                doing: if revert.order.is_dry_run { "comparing (dry run)" } else { "reverting" },
                 done,
                 of: past.partitions.len(),
             });

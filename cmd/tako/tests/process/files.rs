@@ -484,6 +484,8 @@ fn a_scan_takes_the_endings_of_the_setting_and_reports_all_other_files() {
     site.scan();
     let said = site.cluster.must_order(&["ctl", "files"]);
     for text in [
+        // The end of a time in RFC 3339.
+        "Z in ",
         "3 files, 2 new, 0 replaced, 1 with problems; 4 others skipped",
         "2 with .sqlite3, such as ",
         "1 with .sqlite, such as e.sqlite",

@@ -105,6 +105,18 @@ fn keys_and_the_cluster_go_back_to_a_time() {
     assert_eq!(must_get(port, "a/new").as_deref(), Some("mistake"));
     let typo = command(&cluster, &["--at", &then, "--key", "a/nwe"]).output().expect("it runs");
     assert!(String::from_utf8_lossy(&typo.stderr).contains("no key matches"), "{typo:?}");
+    let said = cluster.must_order(&[
+        "ctl",
+        "revert",
+        "--store",
+        &store(&cluster),
+        "--at",
+        &then,
+        "--prefix",
+        "typo/",
+    ]);
+    assert!(said.contains("nothing was changed"), "{said}");
+    assert!(!said.contains("reverted to") && !said.contains("to undo this"), "{said}");
 
     for (at, code, told) in [
         ("-2d", 3, "reaches back only to"),

@@ -7,8 +7,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tako_segments::{FilesReport, ScanCounts, SkippedFiles};
-use tako_snapshot::backup::utc;
+use tako_segments::{FilesReport, ScanCounts, SkippedFiles, format_time};
 use tako_types::ErrorKind;
 
 use super::servers::{AtUrl, body_of};
@@ -135,7 +134,7 @@ impl At {
         if let Some(last) = &report.last {
             lines.push(format!(
                 "last scan, {} in {:.1} s: {}",
-                utc(last.ended_micros),
+                format_time(last.ended_micros),
                 last.seconds,
                 in_words(last.counts)
             ));

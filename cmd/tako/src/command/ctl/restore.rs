@@ -82,7 +82,7 @@ pub(super) struct RestoreArgs {
     /// Restore the state of this time: 2026-11-21T17:00:00Z, microseconds since 1970, or -10m
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "snapshot")]
     at: Option<String>,
-    /// With --at: go on although the store got no writes for some time before TIME
+    /// With --at: go on although TIME is in a gap of the history; keys written in the gap may get older values or be missing
     #[arg(long, requires = "at")]
     accept_gap: bool,
     /// Partitions of the new cluster, a power of two [default: as many as the old one has]
@@ -324,13 +324,12 @@ impl RestoreSummary<'_> {
             }
             Some(document) => {
                 let store = document.config.cluster.store.as_ref();
-                let store = store.map(|store| format!(" and store.url: {}", store.url));
+                let url = store.map(|store| store.url.as_str());
                 println!(
-                    "configuration {} is published there; before the coordinators start, write \
-                     partitions: {}{} into their file",
+                    "configuration {} is published there; before the coordinators start, set these keys in \
+                     their file, and keep all others:\n{}",
                     document.epoch.number,
-                    self.partitions,
-                    store.as_deref().unwrap_or_default()
+                    settings_yaml(self.partitions, url)
                 );
             }
             None => println!(
@@ -338,6 +337,26 @@ impl RestoreSummary<'_> {
                 self.partitions
             ),
         }
+        println!("the new cluster has no backups, and its history of values starts anew");
         println!("start every process with the new store prefix as its store");
+    }
+}
+
+/// The settings that a restore changes, as lines of a configuration file.
+fn settings_yaml(partitions: u32, url: Option<&str>) -> String {
+    let store = url.map(|url| format!("\nstore:\n    url: {url}")).unwrap_or_default();
+    format!("partitions: {partitions}{store}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::settings_yaml;
+
+    #[test]
+    fn the_printed_settings_are_nested_as_in_the_file() {
+        let text = settings_yaml(32, Some("s3://bucket/r1"));
+        let file: serde_yaml::Value = serde_yaml::from_str(&text).expect("YAML");
+        assert_eq!(file["partitions"].as_u64(), Some(32));
+        assert_eq!(file["store"]["url"].as_str(), Some("s3://bucket/r1"));
     }
 }

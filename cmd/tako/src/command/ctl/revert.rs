@@ -75,7 +75,7 @@ pub(super) struct RevertArgs {
     /// Print the changes, and make none
     #[arg(long)]
     dry_run: bool,
-    /// Go on although the store got no writes for some time before TIME; some keys then get older values
+    /// Go on although TIME is in a gap of the history; keys written in the gap may get older values or be missing
     #[arg(long)]
     accept_gap: bool,
     /// Give up an interrupted revert with these arguments, instead of going on with its times

@@ -193,7 +193,16 @@ pub(super) fn narrator() -> impl Fn(Progress) + Sync {
         let mut last = last.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if EVERY <= last.0.elapsed() {
             *last = (std::time::Instant::now(), doing);
-            eprintln!("{doing}: {done} of {of} partitions");
+            eprintln!("{}: {done} of {of} partitions", in_words(doing));
         }
+    }
+}
+
+/// Says what a task of the storage layer means for the operator.
+fn in_words(doing: &str) -> &str {
+    match doing {
+        "marking" => "protecting snapshots from deletion",
+        "searching" => "finding snapshots and recent writes",
+        other => other,
     }
 }

@@ -80,7 +80,7 @@ impl<'a> Shown<'a> {
             Event::Changes(micros) => {
                 self.undo_micros = Some(micros);
                 eprintln!(
-                    "the history has the present as {}; the changes begin",
+                    "the state before this revert is saved in the history, at {}",
                     format_time(micros)
                 );
             }
@@ -176,6 +176,13 @@ impl<'a> Shown<'a> {
                 "overtaken": overtaken.collect::<Vec<_>>(),
                 "failed": report.failed,
             }));
+        }
+        // An earlier attempt may have deleted all that matched, and then the operator needs the undo command.
+        if [report.values, report.segments] == [Counts::default(); 2]
+            && report.failed.is_empty()
+            && !report.is_resumed
+        {
+            return print("nothing was changed, because there is nothing to revert");
         }
         let values =
             format!("{}, {} expired since", counted(&report.values), report.values.expired);
