@@ -131,7 +131,8 @@ class Cluster:
 
     def shell(self) -> str:
         """The commands that prepare an operator's shell."""
-        own = {"…": self.token_file.read_text().strip(), "tako.internal:8080": f"n2.internal:{PROXY_PORT}"}
+        token = self.token_file.read_text().strip()
+        own = {"…": token, "https://n1.internal:5711": f"n2.internal:{PROXY_PORT}"}
         return manual("operations.md", "export TAKO_COORDINATOR", own)
 
     def ctl(self, *words: str) -> str:

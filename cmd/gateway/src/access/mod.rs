@@ -108,7 +108,7 @@ impl std::fmt::Display for Refusal {
             Self::Unknown => f.write_str("the token is not known here"),
             Self::Invalid(why) => f.write_str(why),
             Self::Database => f.write_str(
-                "a signed token opens only its own database, at /db/<id>/ and /sql/<id>; whole files, which the shell also needs for some dumps, take a token from the file of tokens",
+                "a signed token opens only its own database, at /db/<id>/ and /sql/<id>; check the name, and that a driver's URL has its final slash. Database files and some dumps need a token from the file of tokens",
             ),
             Self::Scope(scope) => write!(f, "the token lacks the scope `{}`", scope.as_str()),
             Self::Key => f.write_str("the token is for other keys"),

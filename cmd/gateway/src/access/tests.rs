@@ -16,6 +16,11 @@ fn access(text: &str) -> (tempfile::TempDir, Arc<Access>) {
 }
 
 #[test]
+fn a_signed_token_at_another_path_is_told_of_the_final_slash() {
+    assert!(Refusal::Database.to_string().contains("final slash"));
+}
+
+#[test]
 fn a_token_may_what_its_scopes_and_prefixes_say_and_nothing_else() {
     let (_folder, access) = access(&format!(
         "shop: {{sha256: {}, scopes: [read, write], prefixes: [cart/, user/]}}\n\

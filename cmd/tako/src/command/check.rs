@@ -1,4 +1,4 @@
-//! `tako check`: validates a configuration, and shows it with every default.
+//! `tako check`: validates a configuration, and shows it with the defaults that the file alone decides.
 //!
 //! The document goes to standard output, with the store's secret masked. Warnings go to standard error. The
 //! command contacts no process and changes nothing.

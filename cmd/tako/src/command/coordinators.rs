@@ -222,6 +222,11 @@ impl Coordinators {
 
     async fn ask(&self, address: &str) -> Result<CoordinatorState, String> {
         let failed = |error| match error {
+            HttpError::Refused(refusal) if refusal.status == StatusCode::NOT_FOUND => {
+                "it answered 404 Not Found; give a coordinator's port in --coordinator or \
+                 TAKO_COORDINATOR, not that of a node or proxy"
+                    .to_owned()
+            }
             HttpError::Refused(refusal) => format!("it answered {}", refusal.status),
             error => error.to_string(),
         };

@@ -1,6 +1,6 @@
 //! Why a request of a command failed: how far it came, or what the server refused.
 //!
-//! Not here: exit codes and advice. They differ between commands, so each makes its own `Failure`.
+//! Not here: exit codes and most advice. They differ between commands, so each makes its own `Failure`.
 
 use std::{error::Error, fmt, iter};
 
@@ -41,6 +41,11 @@ impl HttpError {
             Self::Malformed(cause)
         } else if error.is_connect() {
             Self::Unreachable(cause)
+        } else if cause.contains("invalid HTTP version") {
+            Self::Unanswered(
+                "its answer is not plain HTTP; if it uses TLS, give the folder of the certificates \
+                 with --tls or TAKO_TLS".to_owned(),
+            )
         } else {
             Self::Unanswered(cause)
         }

@@ -72,6 +72,12 @@ async fn an_error_tells_how_far_the_request_came() {
     assert!(matches!(error, Err(HttpError::Cut { status: StatusCode::OK, .. })), "{error:?}");
 }
 
+#[tokio::test]
+async fn an_alert_of_tls_names_the_missing_option() {
+    let error = outcome("\x15\x03\x03\x00\x02\x02\x32").await.expect_err("no HTTP");
+    assert!(error.to_string().contains("TAKO_TLS"), "{error:?}");
+}
+
 #[test]
 fn only_letters_and_digits_stay_unescaped() {
     assert_eq!(escaped(b"a/B-1_%\xff"), "a%2FB%2D1%5F%25%FF");

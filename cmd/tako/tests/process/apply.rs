@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     automatic::must_have,
-    support::{Cluster, free_port, http, json, must_get, must_put, wait_for},
+    support::{Cluster, free_port, http, json, must_get, must_put, tako, wait_for},
 };
 
 /// Starts a node with a port for probes, and returns the port.
@@ -37,6 +37,12 @@ fn a_file_grows_and_shrinks_the_cluster_and_changes_its_settings() {
     fs::write(&wanted, format!("{four}history: 7d\n")).expect("written");
     let said = cluster.must_order(&["ctl", "apply", path, "--defer-new-nodes"]);
     assert!(said.contains("left for later; the settings have changed"), "{said}");
+    let status = json(cluster.coordinator, "/status").expect("a status");
+    for (port, _) in &cluster.nodes[..3] {
+        let node = json(*port, "/cluster").expect("a status");
+        let has_it = node["epoch"] == status["epoch"]["number"];
+        assert!(has_it || said.contains("does not have this configuration yet"), "{node}");
+    }
     let probes = start_with_probes(&mut cluster, "n4");
     wait_for_probe(probes, 200, "ready");
     must_have(&cluster, &["n1", "n2", "n3"]);
@@ -52,6 +58,16 @@ fn a_file_grows_and_shrinks_the_cluster_and_changes_its_settings() {
     fs::write(&wanted, three.replace("partitions: ", "partitions: 128 #")).expect("written");
     let (code, said) = cluster.order(&["ctl", "apply", path]);
     assert!(code == Some(2) && said.contains("the file says 128"), "{said}");
+
+    cluster.nodes[2] = (free_port(), free_port());
+    let outdated = cluster.layout("outdated", &[1, 2, 3]);
+    let (code, said) = cluster.order(&["ctl", "apply", &outdated]);
+    assert!(code == Some(4) && said.contains("n3 answers at"), "{said}");
+    assert!(said.contains("tako ctl config"), "{said}");
+
+    let node = format!("127.0.0.1:{}", cluster.nodes[0].0);
+    let said = String::from_utf8(tako(&["ctl", "config", "-c", &node]).stderr).expect("text");
+    assert!(said.contains("not that of a node or proxy"), "{said}");
 }
 
 #[test]

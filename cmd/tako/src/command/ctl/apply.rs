@@ -3,6 +3,7 @@
 //! Invariant: each order follows from the configuration in force. So the command outlasts restarts and changes of
 //! the master, and may be interrupted and repeated.
 
+mod nodes;
 mod step;
 
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
@@ -11,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 use tako_types::{
     ErrorKind,
-    config::{Config, format_duration, parse_duration},
+    config::{Config, Published, format_duration, parse_duration},
 };
 use tokio::time::{sleep, timeout};
 
@@ -41,6 +42,9 @@ The file describes the wanted cluster, with one layout of any name. The command 
 settings. If its nodes differ, the command moves the cluster there and waits for the end. If it has the
 nodes that a running move leaves, that move is aborted. Settings that nodes read at their start still
 need a restart.
+
+The command refuses to give a running node an address at which it does not answer. At its end, it waits
+up to 15 s until all nodes that answer have the configuration.
 
 Exit codes: 0 the cluster matches the file; 2 the file is invalid, or of another cluster; 4 the change is
 not possible now, or would lose data; 9 the time is over, and a move continues by itself.";
@@ -75,6 +79,7 @@ pub(super) async fn run(args: ApplyArgs) -> Result<ExitCode, Failure> {
         file,
         defers: args.defer_new_nodes,
         has_sent_settings: false,
+        in_force: None,
         changes: Vec::new(),
         waits_for: "no coordinator has answered".to_owned(),
     };
@@ -83,6 +88,9 @@ pub(super) async fn run(args: ApplyArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new(ErrorKind::Deadline, text));
     };
     let is_deferred = ended? == Step::Deferred;
+    if let Some(in_force) = &work.in_force {
+        nodes::wait_for_adoption(&work.coordinators.nodes(), in_force).await;
+    }
     match args.common.output {
         Output::Json => print_json(&json!({ "changes": work.changes, "deferred": is_deferred }))?,
         Output::Text => print(&match (work.changes.join("; "), is_deferred) {
@@ -101,6 +109,8 @@ struct Work {
     file: Config,
     defers: bool,
     has_sent_settings: bool,
+    /// The configuration with which the work has ended.
+    in_force: Option<Published>,
     /// The changes so far, in words.
     changes: Vec<String>,
     waits_for: String,
@@ -137,6 +147,7 @@ impl Work {
                      name another one as master_coordinator"
                 )));
             }
+            nodes::check_addresses(&self.coordinators.nodes(), in_force, &order).await?;
             self.coordinators.order(&view, &order).await?;
             self.has_sent_settings = true;
             for key in kept_settings(in_force, &self.file) {
@@ -173,7 +184,7 @@ impl Work {
                 }
             }
             Step::Wait => self.show(in_words(&view.status)),
-            Step::Done | Step::Deferred => {}
+            Step::Done | Step::Deferred => self.in_force = Some(in_force.clone()),
         }
         Ok(step)
     }

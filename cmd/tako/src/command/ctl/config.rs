@@ -17,7 +17,7 @@ const AFTER_HELP: &str = "\
 Examples:
   tako ctl config > current.yaml
 
-The output is YAML or JSON, with all defaults. It contains the store's secret if the configuration has one.";
+The output is YAML or JSON. It contains the store's secret if the configuration has one.";
 
 /// Arguments of `tako ctl config`.
 #[derive(Debug, Args)]

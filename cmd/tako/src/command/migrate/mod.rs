@@ -321,7 +321,7 @@ fn print_status(status: &Value, output: Output) -> Result<(), Failure> {
         Output::Text => {
             let epoch = &status["epoch"]["number"];
             let goal = status["migration"]["goal"].as_str();
-            let goal = goal.map_or(String::new(), |goal| format!(", ordered: {goal}"));
+            let goal = progress::goal_in_words(goal);
             print(&format!("configuration {epoch}: {}{goal}", progress::in_words(status)))
         }
     }

@@ -1,7 +1,8 @@
 //! Shows the progress of a migration until it reaches the awaited state.
 //!
-//! On a terminal, one line is redrawn; otherwise each change is a new line. Everything goes to standard
-//! error. The progress comes from the master's answer to `/status`. A coordinator that does not answer is
+//! On a terminal, one line is redrawn; otherwise each phase is a new line, and so are its changes every few seconds.
+//! Everything goes to standard error.
+//! The progress comes from the master's answer to `/status`. A coordinator that does not answer is
 //! asked again. Ctrl-C ends the display, never the migration.
 
 use std::{
@@ -21,6 +22,8 @@ use crate::{
 };
 
 const ASK_EVERY: Duration = Duration::from_millis(300);
+/// Without a terminal, the shortest time between two lines of one phase.
+const LINE_EVERY: Duration = Duration::from_secs(5);
 /// Characters that fit into one line of a narrow terminal.
 const LINE_CHARACTERS: usize = 79;
 
@@ -122,11 +125,28 @@ pub(crate) fn in_words(status: &Value) -> String {
     said
 }
 
+/// Says where a migration with this goal stops, as the end of a status line.
+pub(super) fn goal_in_words(goal: Option<&str>) -> &'static str {
+    match goal {
+        Some("hold") => "; the move pauses in write-both",
+        Some("promote") => "; the move pauses in read-new",
+        Some("finish") => "; the move then finishes by itself",
+        Some("abort") => "; the move is being aborted",
+        _ => "",
+    }
+}
+
+/// True if `said` has another phase than the last line, or other details after enough time.
+fn deserves_line(shown: &str, said: &str, elapsed: Duration) -> bool {
+    shown.split(':').next() != said.split(':').next() || (shown != said && LINE_EVERY <= elapsed)
+}
+
 /// The line that is redrawn.
 struct ProgressLine {
     is_terminal: bool,
     began: Instant,
     shown: String,
+    shown_at: Instant,
 }
 
 impl ProgressLine {
@@ -135,6 +155,7 @@ impl ProgressLine {
             is_terminal: io::stderr().is_terminal(),
             began: Instant::now(),
             shown: String::new(),
+            shown_at: Instant::now(),
         }
     }
 
@@ -144,9 +165,12 @@ impl ProgressLine {
             let line: String =
                 format!("{seconds:>4} s  {said}").chars().take(LINE_CHARACTERS).collect();
             let _ = write!(io::stderr(), "\r\x1b[K{line}");
-        } else if self.shown != said {
+        } else if deserves_line(&self.shown, said, self.shown_at.elapsed()) {
             let _ = writeln!(io::stderr(), "{seconds:>4} s  {said}");
+        } else {
+            return;
         }
+        self.shown_at = Instant::now();
         said.clone_into(&mut self.shown);
     }
 
@@ -179,6 +203,22 @@ mod tests {
         assert!(is_there(&status("d", None), &Until::Ended(None)).expect("there"));
         assert!(is_there(&status("d", Some("read-new")), &Until::Promoted).expect("there"));
         assert!(is_there(&status("t", Some("leave")), &Until::Promoted).is_err());
+    }
+
+    #[test]
+    fn a_log_gets_each_phase_at_once_and_its_details_rarely() {
+        assert!(deserves_line("", "join: n1", Duration::ZERO));
+        assert!(deserves_line("join: n1", "leave: n1", Duration::ZERO));
+        assert!(!deserves_line("join: n1", "join: n2", ASK_EVERY));
+        assert!(deserves_line("join: n1", "join: n2", LINE_EVERY));
+        assert!(!deserves_line("join: n1", "join: n1", LINE_EVERY));
+    }
+
+    #[test]
+    fn a_goal_says_whether_the_move_needs_another_command() {
+        assert!(goal_in_words(Some("finish")).contains("by itself"));
+        assert!(goal_in_words(Some("hold")).contains("pauses"));
+        assert_eq!(goal_in_words(None), "");
     }
 
     #[test]
