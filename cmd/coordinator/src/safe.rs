@@ -198,9 +198,11 @@ fn too_few(
     if !set.nodes.iter().any(|node| stop.contains(node)) {
         return None;
     }
+    // Sorted, so that partitions with the same replicas in another order get the same reason.
+    let nodes: BTreeSet<&NodeId> = set.nodes.iter().collect();
     let mut left = Vec::new();
     let mut troubles = Vec::new();
-    for node in set.nodes.iter().filter(|node| !stop.contains(*node)) {
+    for node in nodes.iter().copied().filter(|node| !stop.contains(*node)) {
         match why_not(node) {
             None => left.push(node),
             Some(why) => troubles.push(format!("{node} {why}")),
@@ -216,8 +218,8 @@ fn too_few(
         });
     }
     let mut why = match left.is_empty() {
-        true => format!("none of {} would be left", names(&set.nodes)),
-        false => format!("only {} of {} would be left", names(left), names(&set.nodes)),
+        true => format!("none of {} would be left", names(nodes)),
+        false => format!("only {} of {} would be left", names(left), names(nodes)),
     };
     why = format!("{why}, {needed} are needed");
     if !troubles.is_empty() {

@@ -1,9 +1,12 @@
 //! Tests with three nodes, with and without a migration.
 
+use std::sync::Arc;
+
 use tako_coordinator::{Standings, verdict};
+use tako_ring::publish_migration;
 use tako_types::{
     ClusterId,
-    config::{Phase, Published},
+    config::{Config, Phase, Published},
 };
 
 use super::*;
@@ -26,6 +29,16 @@ fn one_of_three_may_go_and_two_may_not() {
         against(&document, &all, &["n2", "n3"]),
         "partitions 0, 1: only n1 of n1, n2, n3 would be left, 2 are needed"
     );
+}
+
+#[test]
+fn a_reason_is_given_once_whatever_the_order_of_the_replicas() {
+    let text = "partitions: 32\nactive_deployment: d\ndeployments:\n  \
+        d: {hash: {buckets_per_key: 3}, buckets: {b1: {n1: [h, 1]}, b2: {n2: [h, 2]}, b3: {n3: [h, 3]}}}\n";
+    let config = Arc::new(Config::parse(text).expect("valid"));
+    let document = publish_migration(config, 1, None, None).expect("a document");
+    let said = against(&document, &standings(&[]), &["n1"]);
+    assert!(said.starts_with("32 partitions") && said.lines().count() == 1, "{said}");
 }
 
 #[test]
