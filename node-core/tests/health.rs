@@ -125,4 +125,5 @@ async fn an_outage_names_its_cure() {
     cluster.crash("n3").await;
     let text = must_tell(cluster.serving("n1"), "start n2, n3 again").await;
     assert!(text.starts_with("outage") && text.contains("--accept-loss"), "{text}");
+    assert!(text.contains("an empty data directory, or else the waiting node"), "{text}");
 }

@@ -177,6 +177,16 @@ test('the bill, unstored writes, damage and losses are shown, and all texts stay
   await overview.page.unrouteAll({ behavior: 'ignoreErrors' });
 });
 
+test('unstored writes are unknown while nodes recover', async () => {
+  await alter(overview, '**/cluster', (json) => {
+    for (const node of json.nodes) Object.assign(node, { live: true, state: 'recovering' });
+    json.safety.unstored_seconds = 0;
+  });
+  await overview.go('overview');
+  await overview.sees('Unstored writesUnknown');
+  await overview.page.unrouteAll({ behavior: 'ignoreErrors' });
+});
+
 /** Contrast by WCAG of each text colour on each background. It runs inside the page. */
 function contrasts() {
   const style = getComputedStyle(document.documentElement);

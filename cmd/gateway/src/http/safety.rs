@@ -31,7 +31,7 @@ pub(super) fn metrics(serving: &QuorumClient, out: &mut Families) {
     let Safety { unstored, values_since_micros, databases_since_micros, damages, losses } =
         serving.safety().unwrap_or_default();
     let seconds = |micros| Duration::from_micros(micros).as_secs_f64();
-    let help = "Age of the oldest write that the object store lacks; 0 if it has all.";
+    let help = "Age of the oldest write that the object store lacks; silent nodes are not counted.";
     out.gauge("tako_unstored_age_seconds", help, unstored.as_secs_f64());
     let help =
         "Earliest time to which data can surely go back, in seconds since 1970; 0 without history.";

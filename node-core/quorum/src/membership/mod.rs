@@ -96,6 +96,16 @@ impl PeerStatus {
         self.failures < FAILURES_SUSPECT && self.is_lately(self.heard)
     }
 
+    /// Time for which a node that is not live has not answered. It may still call this process, for example if its
+    /// certificate names another host.
+    pub(crate) fn silence(&self) -> Duration {
+        if self.is_lately(self.heard) {
+            self.reached.unwrap_or(self.heard_since).elapsed()
+        } else {
+            self.heard.elapsed()
+        }
+    }
+
     /// True if it has answered a call of this process lately.
     pub(crate) fn is_reached(&self) -> bool {
         self.is_reached_at(Instant::now())

@@ -38,6 +38,20 @@ async fn a_silent_peer_is_not_live_and_comes_back_with_its_next_answer() {
     assert_eq!(membership.read_rank(&n1), 3);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_calls_of_a_peer_that_answers_none_do_not_shorten_its_silence() {
+    for first_answer in [Some(0), None] {
+        let membership = Membership::default();
+        membership.on_gossip(gossip("n1", 1), first_answer);
+        for _ in 0..17 {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            membership.on_gossip(gossip("n1", 1), None);
+        }
+        let silence = membership.with(&NodeId::new("n1"), PeerStatus::silence);
+        assert_eq!(silence, Some(Duration::from_secs(17)));
+    }
+}
+
 #[tokio::test]
 async fn a_known_incarnation_never_goes_back() {
     let membership = Membership::default();

@@ -11,7 +11,6 @@ use tako_types::{
     config::{Placement, Published, Quorum},
     limits::CLOCK_DRIFT_MAX,
 };
-use tokio::time::Instant;
 
 use super::QuorumClient;
 use crate::membership::PeerStatus;
@@ -128,9 +127,8 @@ impl QuorumClient {
         };
         for node in current.nodes().map(|node| &node.id) {
             if !replica_client.is_local(node) && !replica_client.membership.is_live(node) {
-                let heard =
-                    replica_client.membership.with(node, |peer| Instant::now() - peer.heard);
-                health.silent.push((node.clone(), heard));
+                let silence = replica_client.membership.with(node, PeerStatus::silence);
+                health.silent.push((node.clone(), silence));
                 continue;
             }
             health.not_serving.extend((!self.votes(node)).then(|| node.clone()));
@@ -286,7 +284,9 @@ fn cure(current: &Published, silent: &[(NodeId, Option<Duration>)]) -> Option<St
     let nodes = silent.iter().map(|(node, _)| node);
     let instead = match nodes.clone().any(|node| current.token_of(node).is_some()) {
         true => "a new node with --join and --accept-loss",
-        false => "its node with --accept-loss",
+        false => {
+            "its node with an empty data directory, or else the waiting node with --accept-loss"
+        }
     };
     (!silent.is_empty() && !current.is_asleep()).then(|| {
         format!(

@@ -78,7 +78,7 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
             "nodes": nodes,
             "well": all_well,
             "health": summary.lines,
-            "safety": safety::combined(&nodes),
+            "safety": safety::combined(document, &nodes),
             "bill_cents": bill_cents(&nodes),
         }))?,
         Output::Text => print(&table(document, &view.status, &summary, &nodes))?,
@@ -88,7 +88,11 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode, Failure> {
 
 /// Returns a node's own report, or the reason why there is none.
 async fn ask(http: &Http, node: &NodeConfig) -> Value {
-    let silent = |why: String| json!({"id": node.id.as_str(), "state": "silent", "why": why});
+    let without_report = |state: &str, why: String| {
+        let address = node.http_address().map(|address| address.to_string());
+        json!({"id": node.id.as_str(), "state": state, "http": address, "why": why})
+    };
+    let silent = |why: String| without_report("silent", why);
     let Some(address) = node.http_address() else { return silent("it has no HTTP port".into()) };
     let bytes = match http.get(&address, "/cluster").timeout(DEADLINE).send().await {
         Ok(answer) => answer.bytes().await.unwrap_or_default(),
@@ -96,7 +100,7 @@ async fn ask(http: &Http, node: &NodeConfig) -> Value {
             Some(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)) => {
                 let why =
                     format!("it demands a valid token ({status}): --token-file or TAKO_TOKEN");
-                return json!({"id": node.id.as_str(), "state": "denied", "why": why});
+                return without_report("denied", why);
             }
             _ => return silent(error.summary()),
         },
@@ -150,7 +154,15 @@ fn bill_cents(nodes: &[Value]) -> Option<u64> {
 
 fn bill_line(nodes: &[Value]) -> Option<String> {
     let dollars = bill_cents(nodes)? as f64 / 100.0;
-    Some(format!("store bill: about ${dollars:.2} a month for requests"))
+    Some(format!(
+        "store bill: about ${dollars:.2} a month for requests, at the prices of Amazon S3"
+    ))
+}
+
+/// A node's address, followed by the reason if it has sent no report.
+fn address_cell(node: &Value) -> String {
+    let address = node["http"].as_str().unwrap_or("-");
+    node["why"].as_str().map_or_else(|| address.to_owned(), |why| format!("{address} ({why})"))
 }
 
 fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[Value]) -> String {
@@ -207,7 +219,7 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
     if let Some(why) = coordinator["automatic_move_blocked"].as_str() {
         text.push_str(&format!("\nno automatic move: {why}"));
     }
-    for line in safety::lines(&safety::combined(nodes), &summary.lines) {
+    for line in safety::lines(&safety::combined(document, nodes), &summary.lines) {
         text.push_str(&format!("\n{line}"));
     }
     if let Some(line) = bill_line(nodes) {
@@ -227,7 +239,7 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
             number("partitions"),
             number("uncovered_partitions"),
             journal.map_or("-".to_owned(), |bytes| format!("{:.1} MiB", bytes as f64 / 1048576.0)),
-            node["why"].as_str().or(node["http"].as_str()).unwrap_or("-").to_owned(),
+            address_cell(node),
         ]);
     }
     text.push('\n');
@@ -259,13 +271,19 @@ mod tests {
     }
 
     #[test]
+    fn a_silent_node_keeps_its_address_in_the_table() {
+        assert_eq!(address_cell(&json!({"http": "h:1", "why": "refused"})), "h:1 (refused)");
+        assert_eq!(address_cell(&json!({"http": "h:1"})), "h:1");
+    }
+
+    #[test]
     fn the_bill_is_the_sum_of_the_nodes_that_have_an_estimate() {
         let nodes =
             [json!({"bill_cents": null}), json!({"bill_cents": 350}), json!({"bill_cents": 760})];
         assert_eq!(bill_line(&nodes[..1]), None);
         assert_eq!(
             bill_line(&nodes).as_deref(),
-            Some("store bill: about $11.10 a month for requests")
+            Some("store bill: about $11.10 a month for requests, at the prices of Amazon S3")
         );
     }
 }

@@ -105,11 +105,17 @@ function figures({ safety, nodes, asleep }) {
     return [seconds(Math.max(1, Math.round((Date.now() - Date.parse(time)) / 1000))), `back to ${moment(time)}`];
   };
   const age = safety?.unstored_seconds;
-  const hasSilent = !asleep && nodes.some((node) => !node.live);
-  const none = hasSilent ? ['Unknown', 'none at the nodes that answer'] : ['None', 'the object store has all writes'];
-  const unstored = age ? [seconds(age), 'age of the oldest write that the object store lacks'] : none;
+  // A node that starts or recovers does not report all writes that it once took.
+  const isPartial = !asleep && nodes.some((node) => !node.live || node.state !== 'serving');
+  const none = isPartial
+    ? ['Unknown', 'nodes that do not serve may hold some']
+    : ['None', 'the object store has all writes'];
+  const oldest = isPartial
+    ? 'nodes that do not serve may hold older ones'
+    : 'age of the oldest write that the object store lacks';
+  const unstored = age ? [seconds(age), oldest] : none;
   const cents = nodes.map((node) => node.bill_cents).filter(Number.isFinite);
-  const bill = [`$${(sum(cents) / 100).toFixed(2)}`, 'a month for requests, at the prices of S3'];
+  const bill = [`$${(sum(cents) / 100).toFixed(2)}`, 'a month for requests, at the prices of Amazon S3'];
   const stored = (last?.processes ?? []).map((it) => it.stored_bytes).filter(Number.isFinite);
   const serving = nodes.filter((node) => node.live && node.state === 'serving' && !node.disk_fault);
   return [

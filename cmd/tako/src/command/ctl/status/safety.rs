@@ -1,12 +1,16 @@
 //! Combines the nodes' reports on the safety of the data, and puts them into words. Pure.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
+use tako_types::{NodeId, config::Published};
 
 /// Losses that the text names. The JSON output has all.
 const LOSSES_SHOWN: usize = 10;
 
 /// The worst of what the nodes report, in the shape of `safety` in `/cluster`; `null` if none reports it.
-pub(super) fn combined(nodes: &[Value]) -> Value {
+/// It adds `unstored_known`, which is false if `unstored_seconds` may miss writes.
+pub(super) fn combined(document: &Published, nodes: &[Value]) -> Value {
     let reports: Vec<&Value> =
         nodes.iter().map(|node| &node["safety"]).filter(|it| it.is_object()).collect();
     let Some(first) = reports.first() else { return Value::Null };
@@ -21,12 +25,27 @@ pub(super) fn combined(nodes: &[Value]) -> Value {
     };
     json!({
         "unstored_seconds": all("unstored_seconds").filter_map(Value::as_f64).fold(0.0, f64::max),
+        "unstored_known": sees_all_writes(document, nodes),
         "values_since": latest("values_since"),
         "databases_since": latest("databases_since"),
         "feed": first["feed"],
         "log": first["log"],
         "damage": listed("damage"),
         "losses": listed("losses"),
+    })
+}
+
+/// True if each write quorum has a node that serves and reports. A node that recovers may have lost its writes.
+fn sees_all_writes(document: &Published, nodes: &[Value]) -> bool {
+    let intact: BTreeSet<NodeId> = nodes
+        .iter()
+        .filter(|node| node["state"] == "serving" && node["safety"].is_object())
+        .filter_map(|node| node["id"].as_str().map(NodeId::new))
+        .collect();
+    document.partitions().all(|p| {
+        let set = &document.placement(p).read;
+        set.nodes.iter().filter(|node| !intact.contains(*node)).count()
+            < set.quorum.least_of_written()
     })
 }
 
@@ -47,7 +66,11 @@ pub(super) fn lines(safety: &Value, told: &[String]) -> Vec<String> {
     if LOSSES_SHOWN < losses.len() {
         lines.push(format!("{} more losses: see --format json", losses.len() - LOSSES_SHOWN));
     }
-    lines.push(if age > 0.0 {
+    lines.push(if safety["unstored_known"] == false {
+        "object store: unknown whether it lacks writes, because too few intact replicas answer; \
+         keep the disks of all nodes"
+            .to_owned()
+    } else if age > 0.0 {
         format!("object store: lacks the writes of the last {} s", age.ceil())
     } else if list("damage").is_empty() {
         "object store: has all writes".to_owned()
@@ -72,18 +95,37 @@ pub(super) fn lines(safety: &Value, told: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::scenes::document;
+
+    #[test]
+    fn the_state_of_the_store_is_unknown_if_too_few_intact_replicas_answer() {
+        let line = |second: &str, age: f64| {
+            let nodes = [
+                json!({"id": "n1", "state": "silent"}),
+                json!({"id": "n2", "state": second, "safety": {"unstored_seconds": 0.0}}),
+                json!({"id": "n3", "state": "serving", "safety": {"unstored_seconds": age}}),
+            ];
+            lines(&combined(&document(None), &nodes), &[]).remove(0)
+        };
+        assert_eq!(line("serving", 0.0), "object store: has all writes");
+        for age in [0.0, 2.0] {
+            assert!(line("recovering", age).starts_with("object store: unknown"));
+        }
+    }
 
     #[test]
     fn the_worst_report_counts_and_each_finding_is_named_once() {
         let loss = |time: &str| json!({"time": time, "text": "shop went back"});
-        let node = |age: f64, damage: &[&str], losses: &[Value]| {
-            json!({"safety": {"unstored_seconds": age, "values_since": null, "databases_since": "T1",
+        let combined = |nodes: &[Value]| combined(&document(None), nodes);
+        let node = |id: &str, age: f64, damage: &[&str], losses: &[Value]| {
+            json!({"id": id, "state": "serving",
+                "safety": {"unstored_seconds": age, "values_since": null, "databases_since": "T1",
                 "feed": true, "log": false, "damage": damage, "losses": losses}})
         };
         let nodes = [
-            node(0.0, &["a; mend it"], &[loss("T2")]),
+            node("n1", 0.0, &["a; mend it"], &[loss("T2")]),
             json!({"state": "silent"}),
-            node(41.2, &["a; mend it", "b; mend it"], &[loss("T3"), loss("T2")]),
+            node("n3", 41.2, &["a; mend it", "b; mend it"], &[loss("T3"), loss("T2")]),
         ];
         assert_eq!(
             lines(&combined(&nodes), &["degraded: damage: a; mend it".to_owned()]),
@@ -95,7 +137,8 @@ mod tests {
                 "history: values none (`history` is off), databases back to T1; feed on, log off",
             ]
         );
-        assert!(lines(&combined(&nodes[..1]), &[])[2].ends_with("but see the damage"));
+        let stored = [nodes[0].clone(), node("n3", 0.0, &[], &[])];
+        assert!(lines(&combined(&stored), &[])[2].ends_with("but see the damage"));
         assert_eq!(lines(&combined(&nodes[1..2]), &[]), [""; 0], "earlier releases report nothing");
     }
 }
