@@ -31,14 +31,19 @@ fn started(mut cluster: Cluster) -> Cluster {
 
 /// Waits for a phase, or for the end of the migration. It makes the coordinator read its file again.
 fn wait_for_phase(cluster: &Cluster, phase: Option<&str>) {
-    let what = format!("the phase {phase:?}");
-    wait_for(&what, || {
-        if let Some(coordinator) = cluster.pid("c1") {
-            signal(coordinator, Signal::HUP);
-        }
-        let status = json(cluster.coordinator, "/status")?;
-        (status["migration"]["phase"].as_str() == phase).then_some(())
-    });
+    let (what, mut seen) = (format!("the phase {phase:?}"), Vec::<Option<String>>::new());
+    // Each phase on the way has its own deadline, because its steps get only the processor time that others leave.
+    while seen.last().map(Option::as_deref) != Some(phase) {
+        let next = wait_for(&what, || {
+            if let Some(coordinator) = cluster.pid("c1") {
+                signal(coordinator, Signal::HUP);
+            }
+            let status = json(cluster.coordinator, "/status")?;
+            let now = status["migration"]["phase"].as_str().map(str::to_owned);
+            (!seen.contains(&now)).then_some(now)
+        });
+        seen.push(next);
+    }
 }
 
 fn order(cluster: &Cluster, active: &str, target: Option<&str>) {

@@ -117,11 +117,13 @@ fn push_writes_as_put_does_and_a_profile_names_the_code_that_ran() {
     assert_eq!(text("GET", port, "/debug/pprof/profile?seconds=0", "").0, 400);
     wait_for("a profile with samples", || {
         std::thread::scope(|scope| {
-            let profile = scope.spawn(|| text("GET", port, "/debug/pprof/profile?seconds=1", ""));
+            let profile = scope.spawn(|| http("GET", port, "/debug/pprof/profile?seconds=1", b""));
             while !profile.is_finished() {
                 must_put(port, "key", "value");
             }
-            let (status, profile) = profile.join().expect("no panic");
+            // On a busy machine, the first reading of the symbols can outlast a request.
+            let (status, profile) = profile.join().expect("no panic").ok()?;
+            let profile = String::from_utf8_lossy(&profile);
             (status == 200 && profile.contains("tako_gateway::")).then_some(())
         })
     });
