@@ -461,11 +461,12 @@ async fn a_replacement_has_long_tails_stored_while_it_waits_for_its_predecessors
         let step = |cluster: &Cluster| cluster.node(first).replica.engine().step(P).0;
         let before = step(&cluster);
         cluster.crash(last).await;
-        cluster.lose_disk(last);
-        let start = Node::start(cluster.options(last), CancellationToken::new());
-        assert!(tokio::time::timeout(Duration::from_secs(2), start).await.is_err(), "it waits");
+        let empty =
+            NodeOptions { var: cluster.var(&format!("new{keys}")), ..cluster.options(last) };
+        let start = Node::start(empty, CancellationToken::new());
+        assert!(tokio::time::timeout(Duration::from_secs(1), start).await.is_err(), "it waits");
         assert_eq!(step(&cluster), before + steps, "{keys} keys");
-        cluster.start(last).await;
+        cluster.start_empty(last).await;
         cluster.serves(last).await;
         sleep(INTERVAL).await;
     }
