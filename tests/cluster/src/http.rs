@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-/// Longest silence of a server.
-const SILENCE: Duration = Duration::from_secs(20);
+/// Longest silence of a server. Beside other tests, a debug build can take over 20 s for an upload of 24 MiB.
+const SILENCE: Duration = Duration::from_secs(50);
 /// Longest head of an answer; Tako's are far shorter.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 

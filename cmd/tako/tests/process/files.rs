@@ -46,6 +46,12 @@ impl Site {
         cluster.more = format!("files: {{url: 'file://{}', {settings}}}\n", folder.display());
         cluster.configure("1s", nodes);
         cluster.start();
+        // Until each node knows that all serve, they may name different nodes to scan. A scan would then run twice.
+        for (port, _) in &cluster.nodes[..nodes] {
+            wait_for("a node knows that all serve", || {
+                http("GET", *port, "/readyz?replicas=all", b"").ok().filter(|it| it.0 == 200)
+            });
+        }
         Self { cluster, folder }
     }
 
