@@ -1,6 +1,7 @@
 """Carries out the orders that a scenario's events give through the script `order`; see loadtest/README.md."""
 
 import contextlib
+import ctypes
 import os
 import signal
 import sys
@@ -17,6 +18,8 @@ from harness.workspace import Process, wait
 ORDER = Path(__file__).with_name("order")
 # Programs that load at the same time would take all cores. The coordinator still gathers them in one move.
 SECONDS_BETWEEN_NODES = 0.04
+# Arguments of renameat2(2).
+AT_FDCWD, RENAME_EXCHANGE = -100, 2
 
 
 class Orders:
@@ -57,7 +60,7 @@ class Orders:
 
     def answer(self, pipe: Path, words: list[str]) -> None:
         orders: Mapping[str, Callable[..., str | None]] = {
-            it.__name__: it
+            it.__name__.replace("_", "-"): it
             for it in (
                 self.kill,
                 self.start,
@@ -66,6 +69,7 @@ class Orders:
                 self.join,
                 self.leave,
                 self.neighbour,
+                self.swap_store,
             )
         }
         outcome = "1 the order failed"
@@ -146,3 +150,11 @@ class Orders:
         )
         if code := other.child.wait():
             raise other.failure(f"exit code {code}")
+
+    def swap_store(self) -> None:
+        """Exchanges the store's folder with a file, in one step. Between two, a node would create the folder again."""
+        store, other = self.cluster.var / "store", self.cluster.var / "store.away"
+        other.touch()
+        libc = ctypes.CDLL(None, use_errno=True)
+        if libc.renameat2(AT_FDCWD, bytes(store), AT_FDCWD, bytes(other), RENAME_EXCHANGE):
+            raise Failure(f"cannot exchange {store}: {os.strerror(ctypes.get_errno())}")

@@ -11,7 +11,7 @@ phases:
 events:
   - at: 20s
     name: take the store away
-    run: 'mv "$VAR/store" "$VAR/store.away" && touch "$VAR/store"'
+    run: '"$RUN_SCENARIO" --swap-store'
   - at: 50s
     name: bring the store back
-    run: 'rm "$VAR/store" && mv "$VAR/store.away" "$VAR/store"'
+    run: '"$RUN_SCENARIO" --swap-store'
