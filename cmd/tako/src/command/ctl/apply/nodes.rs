@@ -1,4 +1,4 @@
-//! What `tako ctl apply` asks the nodes: where they answer, and whether they have the configuration.
+//! Asks the nodes for `tako ctl apply` where they answer, and whether they have the configuration.
 
 use std::{sync::Arc, time::Duration};
 
