@@ -5,10 +5,12 @@
 use std::sync::atomic::Ordering;
 
 use futures::future::try_join_all;
+use tako_flatbuf::NodeState;
 use tako_snapshot::{Late, SnapshotError, late_after};
 use tako_types::PartitionId;
 
 use super::Snapshotter;
+use crate::membership::PeerStatus;
 
 impl Snapshotter {
     fn keeps_history(&self) -> bool {
@@ -22,6 +24,42 @@ impl Snapshotter {
             let idle: Vec<_> = own.iter().copied().filter(|p| !self.has_news(*p)).collect();
             self.note_stored(&idle, now);
         }
+    }
+
+    /// Notes the idle ones among the partitions whose steps a move may pass to this node. Otherwise its first step would
+    /// turn all the quiet time before it into a gap.
+    pub(super) fn note_idle_in_move(&self, held: &[PartitionId]) {
+        if !self.keeps_history() {
+            return;
+        }
+        for p in held.iter().copied().filter(|p| !self.may_step(*p) && !self.has_news(*p)) {
+            if let Some(micros) = self.reported_idle_micros(p) {
+                self.note_stored(&[p], micros);
+            }
+        }
+    }
+
+    /// A time before which the store has all acknowledged writes, by the gossip of the active replicas. This node may
+    /// not have got those writes, so it needs a report from a member of each write quorum.
+    fn reported_idle_micros(&self, p: PartitionId) -> Option<u64> {
+        let current = self.replica_client.config.current();
+        let placement = current.placement(p);
+        let active = placement.write_sets().find(|set| set.nodes == placement.snapshotters)?;
+        let idle_at = |peer: &PeerStatus| {
+            let is_idle = peer.is_live()
+                && peer.epoch == current.epoch
+                && matches!(peer.state, NodeState::Serving | NodeState::Draining)
+                && peer.partitions.get(&p).is_some_and(|told| told.covered);
+            is_idle.then_some(peer.clock_micros)
+        };
+        let membership = &self.replica_client.membership;
+        let times: Vec<u64> = active
+            .nodes
+            .iter()
+            .filter_map(|node| membership.with(node, idle_at).flatten())
+            .collect();
+        let earliest = times.iter().copied().fold(self.engine.clock().now_micros(), u64::min);
+        (active.quorum.covering() <= times.len()).then_some(earliest)
     }
 
     /// Notes that the store has all writes of these partitions up to a time.

@@ -230,6 +230,7 @@ impl Snapshotter {
             let current = self.replica_client.config.current();
             let mut own = current.partitions_of(self.engine.node());
             self.engine.judge_room(&own, current.config.cluster.journal.disk_bytes);
+            self.note_idle_in_move(&own);
             own.retain(|p| self.may_step(*p) && self.engine.refuse_mismatch(*p).is_ok());
             self.note_idle(&own);
             let (due, others): (Vec<_>, Vec<_>) = own.into_iter().partition(|p| self.is_due(*p));

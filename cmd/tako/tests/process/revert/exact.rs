@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{command, counts, now, report, revert, stored};
-use crate::support::{Cluster, free_port, http, http_with, json, must_get, must_put};
+use crate::support::{Cluster, free_port, http, http_with, json, must_get, must_put, wait_for};
 
 fn one_node(interval: &str, more: &str) -> Cluster {
     let mut cluster = Cluster::new(1);
@@ -140,6 +140,29 @@ fn a_time_within_an_outage_of_the_store_is_refused_with_the_last_one_that_has_a_
     assert_eq!((told["reached"].as_str(), told["resumed"].as_bool()), (Some(reached), Some(false)));
     // The flush that met the outage may have arrived after it.
     assert!(matches!(must_get(port, "a").as_deref(), Some("before" | "good")));
+}
+
+#[test]
+fn a_quiet_time_is_no_gap_after_a_new_node_has_stored_the_next_write() {
+    let mut cluster = Cluster::new(2);
+    cluster.configure("3s", 1);
+    cluster.start();
+    let port = cluster.proxy;
+    must_put(port, "a", "good");
+    cluster.configure_move("3s", &[("d", &[1]), ("t", &[2])], "d", Some("t"));
+    cluster.start_by_hand("node", "n2");
+    wait_for("the move", || {
+        json(cluster.coordinator, "/status")?["migration"].is_object().then_some(())
+    });
+    cluster.must_order(&["migrate", "promote", "--wait"]);
+    // A write is late after two intervals and 5 s.
+    thread::sleep(Duration::from_secs(11));
+    let then = now();
+    must_put(port, "a", "mistake");
+    cluster.must_order(&["migrate", "finish", "--wait"]);
+
+    assert_eq!(revert(&cluster, &["--at", &then, "--key", "a"]), counts(1, 0, 0, 0));
+    assert_eq!(must_get(port, "a").as_deref(), Some("good"));
 }
 
 #[test]
