@@ -235,6 +235,23 @@ async fn a_backup_of_nodes_that_are_down_has_the_log_and_outlives_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_that_has_lost_all_its_log_is_restored_only_if_the_loss_is_accepted() {
+    let (mut cluster, keys) = started("").await;
+    flush(&cluster, &keys[0], "new").await;
+    cluster.crash_all().await;
+    let (backups, name) = (backups_of(&cluster).await, BackupName::new("down").expect("a name"));
+    backups.create(&name, About::default(), &|_| {}).await.expect("made");
+    lose(&cluster, "backups/down/log").await;
+    let backup = backups.find(&name).await.expect("found");
+    assert_eq!(backups.verify(&backup, &|_| {}).await.expect("read").damage.len(), 2);
+    let refused = restored(&cluster, &backups, Some(&backup), None, &keys).await;
+    assert_eq!(refused.expect_err("a gap").kind(), ErrorKind::Corrupt);
+    let backups = backups.accepting_loss(true);
+    let values = restored(&cluster, &backups, Some(&backup), None, &keys).await;
+    assert_eq!(values.expect("restored"), ["old", "old"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backup_remembers_a_gap() {
     let (cluster, keys) = with_loss("flushes/000000000000").await;
     let (backups, name) = (backups_of(&cluster).await, BackupName::new("gap").expect("a name"));

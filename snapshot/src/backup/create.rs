@@ -28,7 +28,7 @@ use uuid::Uuid;
 
 use super::{
     AT_ONCE, Backup, BackupError, BackupName, Backups, HeldStep, Logged, Observer, Progress,
-    document::VerifiedCounts,
+    document::{LOG_MARK, VerifiedCounts},
 };
 use crate::{Checkpoint, Published, SnapshotError, Store, clock::StoreClock, snapshots::bounded};
 
@@ -224,7 +224,8 @@ impl Backups {
         };
         match Backup::decode(&bytes) {
             Ok(backup) if backup.name == *name => {
-                Ok(Backup { logged: self.logged_of(&backup, objects).await?, ..backup })
+                let logged = self.logged_of(&backup, bytes.ends_with(LOG_MARK), objects).await?;
+                Ok(Backup { logged, ..backup })
             }
             Ok(backup) => {
                 let what = format!("{path} is the document of `{}`", backup.name);

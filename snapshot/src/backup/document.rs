@@ -16,6 +16,9 @@ use crate::{
 };
 
 const FORMAT: u32 = 1;
+/// A document ends with this mark if its backup has the object `log`. The mark is white space, because release 0.2.0
+/// refuses unknown keys.
+pub(super) const LOG_MARK: &[u8] = b"\t";
 
 /// A named backup: for each partition, the checkpoint that shows it at that time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +36,7 @@ pub struct Backup {
     /// Partitions whose requested step was not taken before the backup. The backup holds their last step, and
     /// what the log had on top of it.
     pub not_stepped: Vec<PartitionId>,
-    /// The writes that it has from the log. They are not in its document.
+    /// The writes that it has from the log. Its document only tells if there are any.
     pub logged: Logged,
     /// The configuration document at that time, if the store had one.
     pub configuration: Option<Bytes>,
@@ -183,7 +186,7 @@ impl Backup {
             manifest: held.checkpoint.manifest,
             step: held.step.0,
         });
-        text(&BackupForm {
+        let json = text(&BackupForm {
             format: FORMAT,
             name: self.name.to_string(),
             cluster: cluster_text(self.cluster),
@@ -195,7 +198,8 @@ impl Backup {
                 .configuration
                 .as_ref()
                 .map(|bytes| String::from_utf8_lossy(bytes).into_owned()),
-        })
+        });
+        if self.logged == Logged::default() { json } else { [&json[..], LOG_MARK].concat().into() }
     }
 
     /// Decodes the bytes of [`Self::encode`]. The error text says what is wrong with them.
@@ -334,6 +338,9 @@ mod tests {
         );
         assert_eq!(sample().encode(), golden);
         assert_eq!(Backup::decode(golden.as_bytes()), Ok(sample()));
+        let mut with_log = sample();
+        with_log.logged.partitions.insert(PartitionId(1));
+        assert_eq!(with_log.encode(), format!("{golden}\t"));
     }
 
     #[test]

@@ -6,7 +6,8 @@
 //! ```
 //! They are copied, because the log is swept. They are not in the document, which earlier releases must be able to read.
 //!
-//! Invariant: they are written before the document, and count only for the backup with their time.
+//! Invariant: they are written before the document, and count only for the backup with their time. The document has a
+//! mark if the list was written, so a lost list is never taken for an empty one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +47,16 @@ struct LoggedForm {
 /// The path of a copy, as one of the log.
 fn copy_path(backup: &Backup, p: PartitionId) -> String {
     format!("{OUTSIDE}{FOLDER}/{}/{LOGGED}-{}-{}", backup.name, backup.created_micros, p.0)
+}
+
+/// The result for a backup whose list is not in the store. If it had one, any partition may lack writes.
+fn without_list(backup: &Backup, had_list: bool) -> Logged {
+    if !had_list {
+        return Logged::default();
+    }
+    let gap = format!("{FOLDER}/{}/{LOGGED} is missing, or belongs to another backup", backup.name);
+    let gaps = backup.partitions.keys().map(|p| (*p, gap.clone())).collect();
+    Logged { partitions: BTreeSet::new(), gaps }
 }
 
 impl Backups {
@@ -105,10 +116,11 @@ impl Backups {
     }
 
     /// Reads the list that [`Self::copy_log`] wrote for exactly this backup. `objects` are the paths below the folder of
-    /// backups.
+    /// backups. `had_list` is true if the document has the mark.
     pub(super) async fn logged_of(
         &self,
         backup: &Backup,
+        had_list: bool,
         objects: &[String],
     ) -> Result<Logged, BackupError> {
         let path = self.object(&backup.name, LOGGED);
@@ -118,7 +130,7 @@ impl Backups {
                 Some(copy) => Err(BackupError::Invalid(format!(
                     "{path} is missing, although {FOLDER}/{copy} shows that the backup had it; put it back"
                 ))),
-                None => Ok(Logged::default()),
+                None => Ok(without_list(backup, had_list)),
             };
         };
         let damaged = |what: String| BackupError::Invalid(format!("{path} is damaged: {what}"));
@@ -132,7 +144,7 @@ impl Backups {
         }
         // An earlier release leaves the list when it deletes a backup, and may make another of that name.
         if form.created_micros != backup.created_micros {
-            return Ok(Logged::default());
+            return Ok(without_list(backup, had_list));
         }
         Ok(Logged {
             partitions: form.partitions.into_iter().map(PartitionId).collect(),

@@ -158,4 +158,10 @@ fn a_store_without_its_log_is_restored_and_backed_up_only_with_a_report() {
     }
     let restored = ctl(&[&restore[..], &["--accept-loss"]].concat());
     assert_eq!(restored["gaps"].as_array().map(Vec::len), Some(1), "{restored}");
+
+    // A backup that has lost its objects named `log…` must not look complete.
+    std::fs::remove_file(folder.join("backups/down/log")).expect("a list of the gaps");
+    let done = tako(&["ctl", "backup", "verify", "down", "--store", &store]);
+    assert_eq!(done.status.code(), Some(7), "{done:?}");
+    ctl(&["backup", "verify", "stepped", "--store", &store]);
 }
