@@ -61,10 +61,10 @@ pub enum CoordinatorError {
         /// The epoch that it must have.
         next: u64,
     },
-    /// The file is older than a configuration that another coordinator published.
+    /// The file is older than a configuration that another coordinator published, or this one before it lost its folder.
     #[error(
-        "the file is older than configuration {in_force}, because another coordinator was the master; \
-         it is ignored until you change it, or send a configuration over HTTP"
+        "the file is older than configuration {in_force}, so it is ignored until you change it, or \
+         send a configuration over HTTP; get the current one with `tako ctl config`"
     )]
     Superseded {
         /// The number in force.

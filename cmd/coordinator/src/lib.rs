@@ -37,6 +37,7 @@ mod http;
 mod member;
 mod metrics;
 mod migration;
+mod outdated_file;
 mod publish;
 mod publisher;
 mod safe;

@@ -45,6 +45,7 @@ use crate::{
     file_authority::FileAuthority,
     files::Files,
     migration::{idle::IdleSteps, standings::Nodes},
+    outdated_file::is_outdated,
     publish::{Found, Only, Wanted, lay_out, parse, publish, warn},
     state::{Shared, Source},
 };
@@ -137,7 +138,8 @@ impl Publisher {
         config: &Config,
     ) -> Result<Self, CoordinatorError> {
         let in_force = found.newest.clone();
-        let (mut file_authority, only) = mandate_at_start(&options, &files, found, text).await?;
+        let (mut file_authority, only) =
+            mandate_at_start(&options, &files, found, text, config).await?;
         let (mut file, mut refused, mut again) = (config.clone(), None, Again::No);
         let published = match &in_force {
             Some(document) if file_authority.is_over() => {
@@ -532,10 +534,18 @@ async fn mandate_at_start(
     files: &Files,
     found: &Found,
     text: &str,
+    config: &Config,
 ) -> Result<(FileAuthority, Only<'static>), CoordinatorError> {
     let Some(store) = &options.store else { return Ok((FileAuthority::of(text), Only::Any)) };
-    let Some(file_authority) = files.file_authority().await?.and_then(|kept| kept.of_either(text))
-    else {
+    let state = files.file_authority().await?;
+    if let (None, None, Some(newest)) = (&state, &found.kept, &found.newest)
+        && is_outdated(options, store.as_ref(), &files.named(newest).published, config).await?
+    {
+        let ended = FileAuthority::of(text).ended();
+        files.keep_mandate(&ended).await?;
+        return Ok((ended, Only::Own));
+    }
+    let Some(file_authority) = state.and_then(|kept| kept.of_either(text)) else {
         // The file was written while no coordinator ran, or the disk is new.
         let file_authority = FileAuthority::of(text);
         if let Some(newest) = &found.newest {

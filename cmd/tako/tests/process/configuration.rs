@@ -1,5 +1,7 @@
 //! The configuration changes while processes run, and processes run without a coordinator.
 
+use std::fs;
+
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -43,6 +45,26 @@ fn an_allowed_change_is_taken_up_while_running_and_a_forbidden_one_is_refused_an
     assert_eq!(refused, Some(Value::from(2)));
     assert_eq!(must_get(cluster.proxy, "key"), Some("value".to_owned()));
     assert_eq!(cluster.stop().code(), Some(0), "{}", cluster.launcher_log());
+}
+
+#[test]
+fn a_new_coordinator_ignores_an_outdated_file_until_it_is_edited() {
+    let mut cluster = Cluster::started(3);
+    let outdated = fs::read_to_string(cluster.config()).expect("the file");
+    cluster.configure("2s", 3);
+    wait_for("epoch 2 everywhere", || (epochs(&cluster) == vec![Some(2); 4]).then_some(()));
+    cluster.kill("c1");
+    fs::remove_dir_all(cluster.var().join("etc/coordinator-c1")).expect("it was there");
+
+    let edited = format!("{outdated}# edited\n");
+    for (text, epoch) in [(&outdated, 2), (&outdated, 2), (&edited, 3)] {
+        fs::write(cluster.config(), text).expect("written");
+        cluster.start_by_hand("coordinator", "c1");
+        let status = wait_for("the coordinator", || json(cluster.coordinator, "/status"));
+        assert_eq!(status["epoch"]["number"], epoch, "{status}");
+        assert_eq!(status.to_string().contains("the file is older"), epoch == 2, "{status}");
+        cluster.kill_last_by_hand();
+    }
 }
 
 #[test]
