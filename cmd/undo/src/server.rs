@@ -20,7 +20,7 @@ pub(crate) const RATE_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) const RATE_PAUSES_MAX: usize = 30;
 /// Pause after a 503, and the time from a request's first 503 for which it is repeated.
 const OUTAGE_PAUSE: Duration = Duration::from_millis(500);
-const OUTAGE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// Questions for the time. The quickest answer counts.
 const CLOCK_SAMPLES: usize = 3;
 /// A `Date` has whole seconds, and a server renews it once a second.
@@ -62,15 +62,17 @@ pub(crate) fn refusal(answer: &Response<Bytes>) -> UndoError {
     UndoError::new(kind, detail(answer))
 }
 
-/// True if a request that got 503 has surely changed nothing. A second restore or deletion could replace what clients
-/// have written since the first one.
-fn changed_nothing(request: &Request<Bytes>, answer: &Response<Bytes>) -> bool {
+/// True if a request that got 503 may be sent again. A value's write may, because its fixed timestamp gives it the same
+/// version. A second restore or deletion of a database could replace what clients have written since the first one.
+fn may_repeat(request: &Request<Bytes>, answer: &Response<Bytes>) -> bool {
     let path = request.uri().path();
     let problem: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
     let is_refused = matches!(problem["title"].as_str(), Some("unavailable" | "busy"));
     // The SQL of a revert only reads the past.
     request.method() == Method::GET
         || path.starts_with("/sql/")
+        || path == "/batch"
+        || path.starts_with("/values/")
         || (path.starts_with("/segments/") && is_refused)
 }
 
@@ -91,7 +93,7 @@ impl dyn Server + '_ {
                 rate_pauses += 1;
                 sleep(RATE_PAUSE).await;
             } else if answer.status() == 503
-                && changed_nothing(&request, &answer)
+                && may_repeat(&request, &answer)
                 && outage_began.get_or_insert_with(Instant::now).elapsed() < OUTAGE_MAX
             {
                 sleep(OUTAGE_PAUSE).await;

@@ -6,10 +6,11 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tako_flatbuf::Record;
 use tako_types::{Version, media::told_type};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     Action, Event, Report, Revert, UndoError,
-    server::{RATE_PAUSE, RATE_PAUSES_MAX, detail, escaped, refusal, request},
+    server::{OUTAGE_MAX, RATE_PAUSE, RATE_PAUSES_MAX, detail, escaped, refusal, request},
 };
 
 const BATCH_ITEMS: usize = 1_000;
@@ -140,21 +141,29 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Sends the writes that wait.
+    /// Sends the writes that wait. It repeats those that exceed the token's rate or meet a short outage.
     pub(crate) async fn send(&mut self) -> Result<(), UndoError> {
-        let mut pauses = 0;
+        let (mut pauses, mut outage_began) = (0, None);
         while let before @ 1.. = self.keys.len() {
-            self.send_once(pauses < RATE_PAUSES_MAX).await?;
-            pauses = if self.keys.len() < before { 0 } else { pauses + 1 };
+            self.send_once(pauses < RATE_PAUSES_MAX, &mut outage_began).await?;
+            if self.keys.len() < before {
+                (pauses, outage_began) = (0, None);
+            } else {
+                pauses += 1;
+            }
             if !self.keys.is_empty() {
-                tokio::time::sleep(RATE_PAUSE).await;
+                sleep(RATE_PAUSE).await;
             }
         }
         Ok(())
     }
 
-    /// If it `may_wait`, the writes above the token's rate stay for the next call.
-    async fn send_once(&mut self, may_wait: bool) -> Result<(), UndoError> {
+    /// Sends one batch. Writes stay for the next call after a 429 if it `may_wait`, and after a 503 in a short outage.
+    async fn send_once(
+        &mut self,
+        may_wait: bool,
+        outage_began: &mut Option<Instant>,
+    ) -> Result<(), UndoError> {
         let (lines, keys) = (std::mem::take(&mut self.lines), std::mem::take(&mut self.keys));
         let answer =
             self.revert.server.ask(request(Method::POST, "/batch"), lines.clone().into()).await?;
@@ -174,7 +183,12 @@ impl<'a> Writes<'a> {
                 is_superseded: row["superseded"] == true,
                 error: row["error"].as_str().unwrap_or(line).to_owned(),
             };
-            if may_wait && outcome.status == 429 {
+            let stays = match outcome.status {
+                429 => may_wait,
+                503 => outage_began.get_or_insert_with(Instant::now).elapsed() < OUTAGE_MAX,
+                _ => false,
+            };
+            if stays {
                 self.lines += item;
                 self.keys.push(key);
             } else {

@@ -14,6 +14,8 @@ pub(crate) enum Fault {
     Unavailable,
     /// The server carries the request out.
     OutcomeUnknown,
+    /// The server does not get a batch. The answer is 200, with 503 for each item.
+    ItemsUnavailable,
 }
 
 /// Faults that have not happened yet, each with a text that the head of its request contains.
@@ -66,6 +68,11 @@ fn answer(mut client: &TcpStream, port: u16, faults: &Faults) -> io::Result<()> 
     };
     let title = match fault {
         None => return client.write_all(&pass_on(port, &head, &body)?),
+        Some(Fault::ItemsUnavailable) => {
+            let items = String::from_utf8_lossy(&body).lines().count();
+            let rows = "{\"status\":503,\"error\":\"unavailable\"}\n".repeat(items);
+            return write!(client, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{rows}");
+        }
         Some(Fault::Unavailable) => "unavailable",
         Some(Fault::OutcomeUnknown) => {
             pass_on(port, &head, &body)?;

@@ -12,8 +12,9 @@ use std::{
 use serde_json::{Value, json};
 use tako_types::{Clock as _, SystemClock};
 
-use crate::support::{
-    Cluster, http, http_with, json, must_be_ready, must_get, must_put, tako, wait_for,
+use crate::{
+    outage::{Fault, Outage},
+    support::{Cluster, http, http_with, json, must_be_ready, must_get, must_put, tako, wait_for},
 };
 
 fn with_history() -> Cluster {
@@ -151,6 +152,21 @@ fn keys_and_the_cluster_go_back_to_a_time() {
     must_be_ready(other.proxy);
     assert_eq!(values(other.proxy), ["then", "then", "then", "", "then"]);
     assert!(String::from_utf8_lossy(&sql(other.proxy, "select a from t").1).contains("then"));
+}
+
+#[test]
+fn a_revert_of_values_outlasts_a_short_outage() {
+    let cluster = with_history();
+    let (port, keys) = (cluster.proxy, ["changed", "new"]);
+    must_put(port, "changed", "then");
+    let then = stored(&cluster);
+    keys.iter().for_each(|key| must_put(port, key, "mistake"));
+    let faults = [Fault::Unavailable, Fault::ItemsUnavailable, Fault::OutcomeUnknown];
+    let outage = Outage::before(port, &faults.map(|fault| ("POST /batch", fault)));
+    let told = revert(&cluster, &["--at", &then, "--prefix", "", "--url", &outage.url]);
+    assert!(outage.is_over());
+    assert_eq!(told, counts(1, 1, 0, 0));
+    assert_eq!(keys.map(|key| must_get(port, key).unwrap_or_default()), ["then", ""]);
 }
 
 #[test]
