@@ -44,13 +44,13 @@ const SQL_BYTES_MAX: usize = 32 << 20;
 /// Memory for reading a file, and for the rows that are under way.
 const READING_BYTES: usize = 8 << 20;
 
-/// What a request asks for, besides its file.
+/// The parameters of an import, without its file.
 #[derive(Clone)]
 struct ImportRequest {
     table: String,
     options: Options,
     condition: Option<Condition>,
-    /// Its script, still without statements.
+    /// The script, still without statements.
     script: Script,
 }
 
