@@ -36,6 +36,8 @@ use crate::{Checkpoint, Published, SnapshotError, Store, clock::StoreClock, snap
 pub(crate) const FOLDER: &str = "backups";
 pub(crate) const DOCUMENT: &str = "document";
 const COUNTS: &str = "counts";
+/// Number of documents whose time is requested at once.
+const HEADS_AT_ONCE: usize = 64;
 /// A backup's checkpoint of this age without a document is left over from an interrupted create.
 const ORPHAN_AGE: Duration = Duration::from_secs(3_600);
 /// Time limit of a create. It can be exceeded if the process was suspended.
@@ -470,21 +472,24 @@ fn documents(objects: &[String]) -> Vec<BackupName> {
 }
 
 impl Store {
-    /// The backups below this root, newest first, each with the time in microseconds at which the store took it: one
-    /// LIST.
+    /// The backups below this root, newest first, each with the time in microseconds at which the store took it.
+    ///
+    /// Limits/cost: one LIST for 1,000 backups, and one HEAD for each, whatever their size.
     ///
     /// # Errors
     /// [`BackupError`] of the store.
     pub async fn backup_times(&self) -> Result<Vec<(u64, BackupName)>, BackupError> {
-        let folder = self.path(FOLDER);
-        let listed = self.list_all(&folder).await?;
-        let times = listed.iter().filter_map(|meta| {
-            let mut parts = meta.location.prefix_match(&folder)?;
-            let name = BackupName::new(parts.next()?.as_ref()).ok()?;
-            let micros = u64::try_from(meta.last_modified.timestamp_micros()).unwrap_or(0);
-            (parts.next()?.as_ref() == DOCUMENT).then_some((micros, name))
-        });
-        let mut times: Vec<_> = times.collect();
+        let folders = self.folders(FOLDER).await?;
+        let names: Vec<_> = folders.into_iter().filter_map(|it| BackupName::new(it).ok()).collect();
+        let time_of = |name: BackupName| async move {
+            let document = self.meta(&self.path(&format!("{FOLDER}/{name}/{DOCUMENT}"))).await?;
+            let Some(document) = document else { return Ok(None) };
+            let micros = u64::try_from(document.last_modified.timestamp_micros()).unwrap_or(0);
+            Ok::<_, BackupError>(Some((micros, name)))
+        };
+        let found = stream::iter(names).map(time_of).buffer_unordered(HEADS_AT_ONCE);
+        let found: Vec<_> = found.try_collect().await?;
+        let mut times: Vec<_> = found.into_iter().flatten().collect();
         times.sort_by(|one, other| other.cmp(one));
         Ok(times)
     }

@@ -200,7 +200,8 @@ impl Store {
         if found.as_deref() == old { Ok(mode) } else { Err(FileError::Changed) }
     }
 
-    async fn meta(&self, location: &Path) -> Result<Option<ObjectMeta>, StoreError> {
+    /// An object's size and time, if it exists.
+    pub(crate) async fn meta(&self, location: &Path) -> Result<Option<ObjectMeta>, StoreError> {
         match self.bounded("read", location, || self.counting.head(location)).await {
             Err(StoreError::Io { source: Error::NotFound { .. }, .. }) => Ok(None),
             found => found.map(Some),

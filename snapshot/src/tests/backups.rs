@@ -350,6 +350,21 @@ async fn what_a_create_left_that_nobody_repeats_goes_with_any_other_an_hour_late
     node.close().await;
 }
 
+#[tokio::test]
+async fn the_cost_of_the_times_of_backups_does_not_grow_with_their_size() {
+    let store = Store::in_memory();
+    let copies = (0..2_048).map(|p| format!("large/log-1-{p}"));
+    for object in copies.chain(["large/document", "unfinished/log"].map(str::to_owned)) {
+        let path = store.path(&format!("backups/{object}"));
+        store.overwrite(&path, Bytes::new()).await.expect("written");
+    }
+    let before = store.counts();
+    let times = store.backup_times().await.expect("listed");
+    assert_eq!(times.iter().map(|(_, name)| name.as_str()).collect::<Vec<_>>(), ["large"]);
+    let cost = store.counts().since(&before);
+    assert_eq!((cost.lists, cost.gets), (1, 2));
+}
+
 /// Creates a backup in a world with one step, and runs `meanwhile` during the create.
 async fn create_during(
     world: &World,
