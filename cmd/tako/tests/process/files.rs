@@ -2,6 +2,8 @@
 
 use std::{
     fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::TcpListener,
     path::PathBuf,
     sync::atomic::{AtomicBool, Ordering},
 };
@@ -14,7 +16,7 @@ use tako_snapshot::{Store, StoreSettings};
 use crate::{
     s3_server::S3Server,
     sql::rows,
-    support::{Cluster, http, wait_for},
+    support::{Cluster, http, tako, wait_for},
 };
 
 /// A database whose table `t` has `count` rows of a kilobyte, each with this number.
@@ -103,11 +105,9 @@ impl Site {
 fn scan(cluster: &Cluster) -> String {
     let report: Value = wait_for("a scan without failures", || {
         let (code, said) = cluster.order(&["ctl", "files", "scan", "--output", "json"]);
-        let json = said
-            .split("\nso far")
-            .next()
-            .filter(|it| code == Some(0) && !it.contains("\"failed\""))?;
-        serde_json::from_str(json).ok()
+        // The lines of stderr follow the JSON.
+        let report = serde_json::Deserializer::from_str(&said).into_iter::<Value>().next()?.ok();
+        report.filter(|_| code == Some(0) && !said.contains("\"failed\""))
     });
     let (counts, problems) =
         (&report["last"]["counts"], report["last"]["problems"].as_array().expect("a list"));
@@ -119,6 +119,38 @@ fn scan(cluster: &Cluster) -> String {
         counts["replaced"],
         problems.collect::<String>()
     )
+}
+
+#[test]
+fn a_search_flags_a_database_while_its_file_is_missing() {
+    let site = Site::start(1, "scan: off");
+    let listed = || site.ask("GET", "/segments/?search=a", "").1;
+    site.put("a.sqlite", &database(1, 3));
+    site.scan();
+    fs::remove_file(site.folder.join("a.sqlite")).expect("deleted");
+    site.scan();
+    wait_for("the flag", || listed().contains("a.sqlite: the file is gone").then_some(()));
+    site.put("a.sqlite", &database(1, 3));
+    wait_for("the size", || listed().contains("database_bytes").then_some(()));
+}
+
+#[test]
+fn a_scan_that_begins_again_at_another_node_says_so() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}", listener.local_addr().expect("its address"));
+    std::thread::spawn(move || {
+        let last = r#"{"ended_micros": 1, "seconds": 1, "problems": [],
+            "counts": {"files": 1, "new": 0, "replaced": 0, "problems": 0}}"#;
+        for (at, mut client) in listener.incoming().flatten().enumerate() {
+            assert!(BufReader::new(&client).lines().any(|it| it.expect("a line").is_empty()));
+            let node = if at == 0 { "n1" } else { "n2" };
+            let body = format!(r#"{{"url": "", "node": "{node}", "last": {last}}}"#);
+            write!(client, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}").expect("sent");
+        }
+    });
+    let done = tako(&["ctl", "files", "scan", "--url", &url]);
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success() && said.contains("n2 scans again"), "{said}");
 }
 
 #[test]
@@ -183,13 +215,7 @@ fn a_file_is_a_segment_until_it_is_written_and_then_a_newer_one_is_a_conflict() 
     assert_eq!(site.scan(), "1 new, 0 replaced");
 
     let store = site.cluster.var().join("store");
-    let backup = crate::support::tako(&[
-        "ctl",
-        "backup",
-        "create",
-        "--store",
-        store.to_str().expect("a name"),
-    ]);
+    let backup = tako(&["ctl", "backup", "create", "--store", store.to_str().expect("a name")]);
     assert!(
         String::from_utf8_lossy(&backup.stderr).contains("pointers to the files"),
         "{backup:?}"

@@ -65,13 +65,14 @@ impl ManyQueries {
         Overview { complete: found.complete && counted.is_ok(), largest, busiest, ..found }
     }
 
-    /// The length of one database as a file.
+    /// The length of one database as a file, and whether a scan or a read has found its file in a bucket unusable.
     ///
     /// # Errors
     /// [`SegmentError`] if there is no such segment, or its head cannot be read.
-    pub async fn database_bytes(&self, id: &[u8]) -> Result<u64, SegmentError> {
-        let stored = load_stored(&self.client, &SegmentId::new(id)?).await?.unless_deleted();
-        stored.version.map(|_| stored.head.bytes()).ok_or(SegmentError::NotFound)
+    pub async fn length_and_loss(&self, id: &SegmentId) -> Result<(u64, bool), SegmentError> {
+        let stored = load_stored(&self.client, id).await?.unless_deleted();
+        let is_lost = stored.head.backing_file().is_some_and(|file| file.tag.is_empty());
+        stored.version.map(|_| (stored.head.bytes(), is_lost)).ok_or(SegmentError::NotFound)
     }
 
     async fn survey(&self, partition: u16, prefix: &str, overview: &Mutex<Overview>) {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tako_node_core::replication::List;
+use tako_segments::{Script, SegmentError, SegmentId};
 use tako_types::{NAMESPACE_SEGMENTS, NAMESPACE_VALUES, RecordStat, limits::KEY_BYTES_MAX};
 use tokio::time::Instant;
 
@@ -28,6 +29,8 @@ use crate::{
 const PAGE_TIME: Duration = Duration::from_millis(300);
 /// Fewest keys that are fetched at once.
 const FETCHED_MIN: usize = 8;
+/// Time for the read that tells if a lost file is back.
+const PROBE_MILLIS: u64 = 2_000;
 
 /// Lists the values and folders directly below a prefix.
 pub(in crate::http) async fn folders(gateway: &Gateway, head: &Parts) -> Result<Response, Problem> {
@@ -112,16 +115,32 @@ pub(in crate::http) async fn search(gateway: &Gateway, head: &Parts) -> Result<R
 
 /// The entries of databases with their sizes. One that cannot be read has an error instead, and hides no others.
 async fn measured(gateway: &Gateway, found: Vec<(Bytes, RecordStat)>) -> Vec<Value> {
-    let many = &gateway.segments().many(&gateway.serving);
     let entries = stream::iter(found).map(|(id, stat)| async move {
         let mut entry = entry(&id, &stat);
-        match many.database_bytes(&id).await {
+        match database_bytes(gateway, &id).await {
             Ok(bytes) => entry["database_bytes"] = bytes.into(),
             Err(error) => entry["error"] = error.to_string().into(),
         }
         entry
     });
     entries.buffered(AT_ONCE_WITH_VALUES).collect().await
+}
+
+/// The size of a database. If its file in a bucket is lost, the error is the one that a query gets.
+async fn database_bytes(gateway: &Gateway, id: &[u8]) -> Result<u64, SegmentError> {
+    let (segments, id) = (gateway.segments(), SegmentId::new(id)?);
+    let (bytes, is_lost) = segments.many(&gateway.serving).length_and_loss(&id).await?;
+    if is_lost {
+        // The head may still note the loss after the file has come back.
+        let probe = Script {
+            sql: "SELECT count(*) FROM sqlite_schema".into(),
+            is_read_only: true,
+            time_millis: PROBE_MILLIS,
+            ..Script::default()
+        };
+        segments.run(&gateway.serving, &id, probe, false).await?;
+    }
+    Ok(bytes)
 }
 
 fn entry(key: &[u8], stat: &RecordStat) -> Value {

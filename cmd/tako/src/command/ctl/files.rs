@@ -112,6 +112,11 @@ impl At {
                 // The node has stopped or restarted, so the scan must begin again.
                 _ if report.node != node || (report.running.is_none() && report.last.is_none()) => {
                     node = self.ask(Method::POST, "files?scan").await?.node;
+                    eprintln!(
+                        "the scanning node changed or restarted, so {} scans again; files that the earlier scan \
+                         took are served, but do not count as new or replaced",
+                        printable(&node)
+                    );
                 }
                 None => return Ok(report),
                 Some(counts) if PROGRESS_EVERY <= told.elapsed() => {

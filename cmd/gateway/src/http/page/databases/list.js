@@ -106,7 +106,8 @@ function draw(entries, deleted) {
       [ID, changed],
       entries.map((it) => [opener(it.key, 'history'), when(it.timestamp)]),
     );
-  const size = (it) => (it.error ? el('span', { class: 'bad', title: it.error }, 'unknown') : bytes(it.database_bytes));
+  const size = (it) =>
+    it.error ? el('span', { class: 'bad', title: it.error }, 'unreadable') : bytes(it.database_bytes);
   return table(
     'Databases',
     [ID, ['Size', 'number'], changed],
