@@ -275,6 +275,13 @@ step_kubernetes() {
     tests/kubernetes/run guest --tako target/release/tako
 }
 
+step seldom readme "the README's examples run as pasted, with cargo run, npm install and the default ports"
+step_readme() {
+    # The test's cargo has no network. The step `kubernetes` makes the same build.
+    cargo build --release
+    tests/manual/readme
+}
+
 step seldom soak 'two hours of load and faults over MinIO: memory, descriptors, disks and the store are flat'
 step_soak() {
     examples/minio/get-minio.sh --pinned

@@ -95,7 +95,7 @@ class Programs(unittest.TestCase):
         self.follow("README.md")
         text = (ROOT / "README.md").read_text("utf-8").replace(":8080", f":{PORT}")
         start, *examples = re.findall(r"(?ms)^```sh\n(.*?)\n```\n(?:\n```text\n(.*?)\n```$)?", text)
-        # This test already has a cluster. That of the tutorial runs `tako cluster` without options.
+        # This test already has a cluster. tests/manual/readme runs this line, and the real `npm install`.
         self.assertEqual(start, ("cargo run --release -- cluster", ""))
         self.assertTrue(examples)
         # Newer releases of Node guess whether a file is a module; older ones do not.
