@@ -88,6 +88,11 @@ impl Gathered {
         })
     }
 
+    /// True if a tail has more entries than one step takes.
+    pub(super) fn is_cut(&self) -> bool {
+        self.pulled.values().any(|it| !it.is_whole && PULLED_ENTRIES_MAX <= it.entries.len())
+    }
+
     /// True if `records` has a record of each gathered key.
     pub(super) fn is_within(&self, records: &KeyMap<Record>) -> bool {
         self.newest.keys().all(|key| records.contains_key(key))

@@ -69,6 +69,21 @@ impl Snapshotter {
         }
     }
 
+    /// Writes the notes for a step of this time. `stores_all` is false if the step leaves writes out.
+    pub(super) async fn write_notes_of_step(
+        &self,
+        partition: PartitionId,
+        micros: u64,
+        stores_all: bool,
+    ) -> Result<(), SnapshotError> {
+        if !stores_all && self.keeps_history() {
+            let since_micros = self.slot(partition).stored_micros.load(Ordering::Relaxed);
+            let late = Late { partition, since_micros, micros };
+            self.snapshots.note_partial(&self.log.writer, late).await?;
+        }
+        self.note_late(&[partition], micros).await
+    }
+
     /// Writes a note for each of these partitions whose flush or step of this time comes late.
     pub(super) async fn note_late(
         &self,

@@ -110,8 +110,10 @@ impl Snapshotter {
         self.close_gone_before_purge(&mut input);
         let size = BatchSize::of(&input);
 
-        // Before the commit, so that the history never has a late step without its note.
-        self.note_late(&[p], input.log.as_ref().map_or(0, |mark| mark.micros)).await?;
+        // Before the commit, so that the history never has a late or partial step without its note.
+        let stores_all = is_whole && !sources.gathered.is_cut();
+        let micros = input.log.as_ref().map_or(0, |mark| mark.micros);
+        self.write_notes_of_step(p, micros, stores_all).await?;
         self.engine.budget().begin_work(&mut share).await;
         let began = Instant::now();
         let committed = self.commit(p, writer, &sources, input, size).await?;
@@ -121,7 +123,7 @@ impl Snapshotter {
             self.engine.check_store(p).await?;
         }
 
-        let stored_micros = is_whole.then_some(sources.asked_micros);
+        let stored_micros = stores_all.then_some(sources.asked_micros);
         self.note_committed(setting, &committed.meta, left_out, stored_micros);
         self.count_step(slot, size, began);
         self.announce(p, sources.base.step, &committed, &sources.gathered).await?;

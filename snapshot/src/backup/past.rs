@@ -70,7 +70,7 @@ impl Backups {
             reader.close().await;
             let mut found = self.snapshots.shared.state_at(p, newest, point).await?;
             if let StateAt::Reached(state) = &mut found {
-                self.search_later(state).await?;
+                self.search_later(p, state).await?;
             }
             Ok::<_, SnapshotError>(Some(found))
         };

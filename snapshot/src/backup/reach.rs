@@ -31,14 +31,18 @@ impl Backups {
     }
 
     /// Keeps those of the later flushes and steps that may have writes of the state.
-    pub(super) async fn search_later(&self, state: &mut PastState) -> Result<(), SnapshotError> {
+    pub(super) async fn search_later(
+        &self,
+        p: PartitionId,
+        state: &mut PastState,
+    ) -> Result<(), SnapshotError> {
+        let shared = &self.snapshots.shared;
         let (mut kept, mut is_past) = (Vec::new(), false);
         for mut later in std::mem::take(&mut state.later) {
-            // Steps take the oldest writes first. So one with a newer write has left none of the state behind.
             if is_past && state.at_micros.saturating_add(SEARCHED_MICROS) < later.micros {
                 break;
             }
-            let rows = match self.snapshots.shared.rows_at(&later.place).await {
+            let rows = match shared.rows_at(&later.place).await {
                 // Damage after a time must not prevent its restore.
                 Err(SnapshotError::Corrupt(_) | SnapshotError::Gone) => {
                     state.is_damaged_later |= !is_past;
@@ -48,7 +52,11 @@ impl Backups {
             };
             let within = rows.iter().filter(|row| self.time_within(state, row).is_some()).count();
             later.has_earlier_writes = 0 < within;
-            is_past |= within < rows.len();
+            if !is_past && within < rows.len() {
+                // A key waits in the order of its last write. So any key that a step leaves out may hide a write of the state.
+                is_past =
+                    shared.left_out_since(p, &later.place.path, later.micros).await?.is_none();
+            }
             kept.push(later);
         }
         state.later = kept;
@@ -82,7 +90,6 @@ impl Backups {
     ) -> Result<u64, SnapshotError> {
         let shared = &self.snapshots.shared;
         let mut since = if state.is_damaged_later { 0 } else { state.at_micros };
-        let mut gathered = state.stored_micros.saturating_sub(GATHER_MICROS);
         for later in &state.later {
             let rows = shared.rows_at(&later.place).await?;
             let may_hide_a_write =
@@ -96,13 +103,11 @@ impl Backups {
             let times = rows.iter().filter_map(|row| self.time_within(state, row));
             let oldest = times.filter(|micros| state.stored_micros < *micros).min();
             since = [noted, oldest].into_iter().flatten().fold(since.min(usual), u64::min);
-            // The wait has outlasted the last step, so that one has left writes out.
-            if noted.is_some_and(|micros| 0 < micros)
-                && shared.late_since(p, &later.place.path, state.stored_micros).await? == noted
-            {
-                gathered = 0;
-            }
         }
+        if since == state.at_micros {
+            return Ok(since);
+        }
+        let gathered = Box::pin(shared.whole_micros(p, state)).await?.saturating_sub(GATHER_MICROS);
         Ok(since.max(gathered).min(state.at_micros))
     }
 }

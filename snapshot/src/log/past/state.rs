@@ -48,6 +48,8 @@ pub struct PastState {
     pub(crate) at_micros: u64,
     /// The time of the last step or section up to then.
     pub(crate) stored_micros: u64,
+    /// The last step up to then, unless the state has a section on top of it.
+    pub(crate) last_step: Option<Box<Replaced>>,
     /// The flushes and steps after the time, oldest first.
     pub(crate) later: Vec<Later>,
     /// True if the log is damaged where the first of them would be.
@@ -130,6 +132,37 @@ impl Shared {
         };
         let sections = self.split_sections(p, &last.meta, point.at_micros).await?;
         Ok(StateAt::Reached(walk.into_state(&last, sections)))
+    }
+
+    /// The time of the last flush or step of a state that has left no write out. If the writer of a later step knew of a
+    /// later time at which nothing waited, the result is that time.
+    pub(crate) async fn whole_micros(
+        &self,
+        p: PartitionId,
+        state: &PastState,
+    ) -> Result<u64, SnapshotError> {
+        let (mut micros, mut known_micros) = (state.stored_micros, 0_u64);
+        let mut next = state.last_step.as_deref().cloned();
+        while let Some(step) = next.take() {
+            let Some(mark) = step.meta.log.as_ref().filter(|_| known_micros < micros) else {
+                break;
+            };
+            let path = entry_path(p, step.meta.step, mark);
+            let Some(since) = self.left_out_since(p, &path, mark.micros).await? else { break };
+            known_micros = known_micros.max(since);
+            let before = match self.head_at(&path).await {
+                Err(SnapshotError::Gone | SnapshotError::Corrupt(_)) => None,
+                head => Replaced::decode(head?.note.clone()),
+            };
+            let Some(before) = before.filter(|it| 0 < it.meta.step.0) else {
+                return Ok(oldest_folder(&step).max(known_micros));
+            };
+            // A flush leaves no write out.
+            let (sections, _) = self.sections(p, &before.meta, mark.micros).await?;
+            micros = sections.last().map_or(before.since_micros, time_of);
+            next = sections.is_empty().then_some(before);
+        }
+        Ok(micros.max(known_micros))
     }
 
     /// Reads entries until the walk ends. Returns the last step up to the time, or `None` if it cannot be rebuilt.
@@ -239,6 +272,7 @@ impl WalkBack {
         let stored_micros = within.last().map_or(since_micros, time_of);
         PastState {
             base: self.step.checkpoint.map(|checkpoint| (checkpoint, self.step.meta.step)),
+            last_step: within.is_empty().then(|| Box::new(last.clone())),
             places: self.places.into_iter().rev().chain(within).collect(),
             gap,
             at_micros: self.point.at_micros,

@@ -5,8 +5,10 @@ use std::{
     io::{self, BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
+
+use tako_segments::format_time;
 
 use super::{command, counts, now, report, revert, stored};
 use crate::support::{Cluster, free_port, http, http_with, json, must_get, must_put, wait_for};
@@ -143,6 +145,56 @@ fn a_time_within_an_outage_of_the_store_is_refused_with_the_last_one_that_has_a_
 }
 
 #[test]
+fn a_gap_lasts_until_a_restarted_node_has_stored_its_whole_backlog() {
+    let mut cluster = Cluster::new(1);
+    cluster.partitions = 1;
+    cluster.configure("500ms", 1);
+    cluster.start();
+    let (port, store, aside) =
+        (cluster.proxy, cluster.var().join("store"), cluster.var().join("aside"));
+    let began = now();
+    // A gap starts 4 s before the last upload.
+    thread::sleep(Duration::from_secs(4));
+    must_put(port, "a", "before");
+    stored(&cluster);
+    fs::rename(&store, &aside).and_then(|()| fs::write(&store, "")).expect("the store is away");
+    must_put(port, "a", "good");
+    thread::sleep(Duration::from_secs(7));
+    let in_outage = now();
+    for number in 0..32 {
+        must_put(port, &format!("backlog/{number}"), &"x".repeat(1 << 20));
+    }
+    // This write has a client's timestamp, so no state before its step has it.
+    let dated = format!("x-timestamp: {}\r\n", now());
+    wait_for("the last write", || {
+        http_with("PUT", port, "/values/a", &dated, b"last").ok().filter(|it| it.0 == 200)
+    });
+    cluster.kill("n1");
+    // A revert always searches the steps of 30 s after its time.
+    thread::sleep(Duration::from_secs(30));
+    fs::remove_file(&store).and_then(|()| fs::rename(&aside, &store)).expect("the store is back");
+    // This memory makes a step smaller than the backlog.
+    cluster.start_by_hand_with("node", "n1", &["--memory", "256MiB"]);
+    assert_eq!(must_get(port, "a").as_deref(), Some("last"));
+    stored(&cluster);
+
+    let writers = fs::read_dir(store.join("log")).expect("the log").flatten();
+    let entries = writers.filter_map(|it| fs::read_dir(it.path().join("steps")).ok()).flatten();
+    let times =
+        entries.filter_map(|it| Some(it.ok()?.path().to_str()?.rsplit_once('-')?.1.to_owned()));
+    let first_step = times.filter(|time| in_outage < *time).min().expect("a step");
+    let [earliest, latest] =
+        [&began, &in_outage].map(|it| format_time(it.parse().expect("a time")));
+    for then in [&first_step, &in_outage] {
+        let refused = command(&cluster, &["--at", then, "--key", "a"]).output().expect("it runs");
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(3), "{said}");
+        let start = said.split("a gap from ").nth(1).expect(&said);
+        assert!((earliest.as_str()..latest.as_str()).contains(&start), "{said}");
+    }
+}
+
+#[test]
 fn a_quiet_time_is_no_gap_after_a_new_node_has_stored_the_next_write() {
     let mut cluster = Cluster::new(2);
     cluster.configure("3s", 1);
@@ -158,6 +210,19 @@ fn a_quiet_time_is_no_gap_after_a_new_node_has_stored_the_next_write() {
     // A write is late after two intervals and 5 s.
     thread::sleep(Duration::from_secs(11));
     let then = now();
+    // The new node must hear that the old one is idle. Its loop has several rounds of gossip to note that.
+    for _ in 0..4 {
+        let began = Instant::now();
+        wait_for("a new report of the idle node", || {
+            let waited = began.elapsed();
+            let status = json(cluster.nodes[1].0, "/cluster")?;
+            let nodes = status["nodes"].as_array()?;
+            let heard = nodes.iter().find_map(|node| node["heard_millis"].as_u64())?;
+            let is_idle =
+                nodes.iter().all(|it| it["live"] == true && it["uncovered_partitions"] == 0);
+            (is_idle && Duration::from_millis(heard + 500) < waited).then_some(())
+        });
+    }
     must_put(port, "a", "mistake");
     cluster.must_order(&["migrate", "finish", "--wait"]);
 
