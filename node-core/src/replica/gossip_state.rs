@@ -53,6 +53,8 @@ impl Replica {
     pub fn gossip_state(&self) -> GossipState {
         let current = self.config.current();
         let me = self.engine.node();
+        // The clock is read first, because others conclude from `covered` that no write from before this time waits.
+        let clock_micros = self.engine.clock().now_micros();
         let partitions = self
             .held()
             .into_iter()
@@ -73,7 +75,7 @@ impl Replica {
             node: me.clone(),
             incarnation: self.engine.incarnation(),
             state: self.state(),
-            clock_micros: self.engine.clock().now_micros(),
+            clock_micros,
             epoch: current.epoch,
             // KiB that wait for the journal.
             load: u32::try_from(self.engine.journal().queued_bytes() >> 10).unwrap_or(u32::MAX),
