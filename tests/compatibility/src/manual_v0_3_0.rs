@@ -1,4 +1,4 @@
-//! The further calls of the Rust client's manual of 0.3.0, and the public items that this release added.
+//! The further calls of the Rust client's manual of 0.3.0, and a match of all errors of a script.
 
 use std::{error::Error, path::Path, sync::Arc, time::Duration};
 
@@ -56,16 +56,16 @@ async fn sql(client: &Client) -> Result<(), SegmentError> {
     Ok(())
 }
 
-/// `ScriptError::Violation` is new in 0.3.0.
-fn broken_constraint(error: SegmentError) -> Option<(Option<i32>, String)> {
+/// The match has no wildcard, so it does not compile if `ScriptError` gets another variant.
+fn reason(error: SegmentError) -> Option<String> {
+    let SegmentError::Script(error) = error else { return None };
     match error {
-        SegmentError::Script(ScriptError::Constraint(text)) => Some((None, text)),
-        SegmentError::Script(ScriptError::Violation(code, text)) => Some((Some(code), text)),
-        _ => None,
+        ScriptError::Sql(text)
+        | ScriptError::Constraint(text)
+        | ScriptError::TooLarge(text)
+        | ScriptError::Damaged(text)
+        | ScriptError::Process(text) => Some(text),
+        ScriptError::Time(millis) => Some(format!("{:?}", Duration::from_millis(millis))),
+        ScriptError::Writes | ScriptError::KeyReused => None,
     }
-}
-
-/// `safety` is new in 0.3.0.
-fn knows_safety(client: &Client) -> bool {
-    client.serving().safety().is_some()
 }

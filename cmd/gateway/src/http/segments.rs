@@ -204,11 +204,10 @@ impl From<SegmentError> for Problem {
             }
             SegmentError::Cold => (StatusCode::FORBIDDEN, "not allowed"),
             SegmentError::Conflict(_) => (StatusCode::CONFLICT, "conflict"),
+            SegmentError::Violation(..) => (StatusCode::CONFLICT, "constraint"),
             SegmentError::Script(error) => match error {
                 ScriptError::Sql(_) => (StatusCode::BAD_REQUEST, "SQL error"),
-                ScriptError::Constraint(_) | ScriptError::Violation(..) => {
-                    (StatusCode::CONFLICT, "constraint")
-                }
+                ScriptError::Constraint(_) => (StatusCode::CONFLICT, "constraint"),
                 ScriptError::Writes => (StatusCode::FORBIDDEN, "not allowed"),
                 ScriptError::Time(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
                 ScriptError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too large"),

@@ -59,8 +59,8 @@ pub use program::{
 pub use rusqlite::types::{Value as SqlValue, ValueRef};
 pub use sandbox::confine;
 pub use session::{
-    Bounds, Dump, Limits, Moment, RESULT_TOO_LARGE, Script, ScriptError, Session, Summary,
-    VACUUM_MILLIS, Value, WRONG_ARGUMENTS, is_vacuum, with_segment,
+    Bounds, Dump, Limits, Moment, RESULT_TOO_LARGE, RunError, Script, ScriptError, Session,
+    Summary, VACUUM_MILLIS, Value, WRONG_ARGUMENTS, is_vacuum, with_segment,
 };
 pub use statements::{Extent, first_statement, skip_comments, split, statements_of};
 pub use vector::{adopt_vectors, watch_vectors};

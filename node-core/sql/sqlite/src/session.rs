@@ -42,6 +42,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use self::text::may_change_rows;
 pub use self::{
     dump::Dump,
+    failure::RunError,
     program::{RESULT_TOO_LARGE, WRONG_ARGUMENTS},
     results::with_segment,
     vacuum::{VACUUM_MILLIS, is_vacuum},
@@ -202,6 +203,7 @@ pub struct Summary {
 }
 
 /// The reason why a script failed. Nothing of it was committed.
+// Users' programs match all its variants, so it must get no new one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ScriptError {
     /// The script is wrong, or the database refuses it.
@@ -210,9 +212,6 @@ pub enum ScriptError {
     /// A constraint does not hold.
     #[error("{0}")]
     Constraint(String),
-    /// The same for a [`Program`], with SQLite's extended code. Earlier releases cannot read it.
-    #[error("{1}")]
-    Violation(i32, String),
     /// The script writes, but must only read.
     #[error("the script writes, but may only read")]
     Writes,
@@ -383,7 +382,7 @@ impl Session {
         script: &Script,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<Summary, ScriptError> {
-        self.run_within(script, script.time_millis, sink)
+        self.run_within(script, script.time_millis, sink).map_err(RunError::without_code)
     }
 
     /// Runs a script, but stops it once it computes for longer than `time_millis`. Waiting for pages, it has all of
@@ -393,7 +392,7 @@ impl Session {
         script: &Script,
         time_millis: u64,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-    ) -> Result<Summary, ScriptError> {
+    ) -> Result<Summary, RunError> {
         self.is_stale =
             self.is_stale || (0 < self.connection.total_changes() && self.may_count(&script.sql));
         self.transact(script, time_millis, |session, transaction| {
@@ -435,7 +434,7 @@ impl Session {
         script: &Script,
         time_millis: u64,
         work: impl FnOnce(&Self, &mut Transaction) -> Result<T, Failure>,
-    ) -> Result<T, ScriptError> {
+    ) -> Result<T, RunError> {
         self.refresh()?;
         let last_moment = self.start_the_clock(script, time_millis);
         let mut transaction = Transaction::default();
@@ -449,7 +448,9 @@ impl Session {
             });
         self.stop_the_clock();
         let mut done = done.map_err(|failure| match failure.judged_in(script, &self.limits) {
-            ScriptError::Time(_) => ScriptError::Time(time_millis),
+            RunError::Script(ScriptError::Time(_)) => {
+                RunError::Script(ScriptError::Time(time_millis))
+            }
             error => error,
         });
         self.is_stale = transaction.changes_connection;
@@ -458,7 +459,7 @@ impl Session {
         }
         // Some statements write although SQLite calls them read-only, such as `PRAGMA optimize`.
         if self.database.lock().has_dropped_commit() {
-            (done, self.is_stale) = (Err(ScriptError::Writes), true);
+            (done, self.is_stale) = (Err(ScriptError::Writes.into()), true);
         }
         if done.is_err() && !script.is_read_only {
             self.is_stale = self.is_stale || self.has_virtual_tables();

@@ -29,7 +29,7 @@ use self::batch::Batch;
 use crate::{
     database::{Database, PageSource, Pages, Room},
     packed::{Packed, unpack_page},
-    session::{Disconnected, Limits, Script, ScriptError, Session},
+    session::{Disconnected, Limits, RunError, Script, ScriptError, Session},
     take_packed,
 };
 
@@ -176,7 +176,7 @@ pub enum Queried {
     /// Its rows have so many bytes.
     Rows(usize),
     /// It failed.
-    Failed(ScriptError),
+    Failed(RunError),
     /// It takes long, or has many rows. It changed nothing. Run it where it delays no others.
     Long,
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tako_flatbuf::RpcError;
 use tako_node_core::replication::RequestError;
 use tako_snapshot::StoreError;
-use tako_sqlite::ScriptError;
+use tako_sqlite::{RunError, ScriptError};
 use tako_types::ErrorKind;
 
 /// The error of a script that has waited too long for an open transaction. Earlier releases could not read a variant of its own.
@@ -29,6 +29,10 @@ pub enum SegmentError {
     /// The script failed.
     #[error(transparent)]
     Script(ScriptError),
+    /// A driver's statement violates a constraint. The number is SQLite's extended code. All other scripts, also those
+    /// of the Rust client, fail with [`ScriptError::Constraint`], because earlier releases cannot read this variant.
+    #[error("{1}")]
+    Violation(i32, String),
     /// A query on many segments has nothing to reduce.
     #[error("no database matches, so there are no rows to reduce")]
     NoMatch,
@@ -80,6 +84,15 @@ impl From<ScriptError> for SegmentError {
         match error.is_transient() {
             true => Self::Unavailable(error.to_string()),
             false => Self::Script(error),
+        }
+    }
+}
+
+impl From<RunError> for SegmentError {
+    fn from(error: RunError) -> Self {
+        match error {
+            RunError::Script(error) => error.into(),
+            RunError::Violation(code, text) => Self::Violation(code, text),
         }
     }
 }

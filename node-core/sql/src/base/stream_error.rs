@@ -173,9 +173,6 @@ impl From<SegmentError> for StreamError {
                 ScriptError::Sql(text) if text == READ_ONLY => ErrorCode::ReadOnly,
                 ScriptError::Sql(_) => ErrorCode::Sql,
                 ScriptError::Constraint(_) => ErrorCode::Constraint,
-                ScriptError::Violation(number, text) => {
-                    return ErrorCode::Constraint.with(text).extended(*number);
-                }
                 ScriptError::Writes => return may_only_read(),
                 ScriptError::Time(_) => return too_slow(),
                 ScriptError::TooLarge(_) => ErrorCode::TooLarge,
@@ -183,6 +180,9 @@ impl From<SegmentError> for StreamError {
                 ScriptError::KeyReused => ErrorCode::Invalid,
                 ScriptError::Process(text) => return Self::lost(text),
             },
+            SegmentError::Violation(number, text) => {
+                return ErrorCode::Constraint.with(text).extended(*number);
+            }
             SegmentError::Unknown(reason) => return Self::unknown(reason),
             SegmentError::Invalid(_) => ErrorCode::Invalid,
             SegmentError::Cold => ErrorCode::ReadOnly,

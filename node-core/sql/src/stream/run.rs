@@ -257,10 +257,10 @@ impl<'a> Run<'a> {
                 SegmentError::Script(
                     ScriptError::Sql(_)
                     | ScriptError::Constraint(_)
-                    | ScriptError::Violation(..)
                     | ScriptError::Writes
                     | ScriptError::TooLarge(_),
                 )
+                | SegmentError::Violation(..)
                 | SegmentError::Cold,
             ) => {
                 self.results.truncate(first);

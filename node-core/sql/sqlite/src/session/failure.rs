@@ -3,9 +3,34 @@
 use std::io;
 
 use rusqlite::{Error, ErrorCode};
+use serde::{Deserialize, Serialize};
 
 use super::{Limits, Script, ScriptError};
 use crate::vfs;
+
+/// The error of a script, with the details for which [`ScriptError`] has no room.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RunError {
+    /// The error has no further details.
+    Script(ScriptError),
+    /// A driver's statement violates a constraint. The number is SQLite's extended code.
+    Violation(i32, String),
+}
+
+impl From<ScriptError> for RunError {
+    fn from(error: ScriptError) -> Self {
+        Self::Script(error)
+    }
+}
+
+impl RunError {
+    pub(super) fn without_code(self) -> ScriptError {
+        match self {
+            Self::Script(error) => error,
+            Self::Violation(_, text) => ScriptError::Constraint(text),
+        }
+    }
+}
 
 /// The reason why a script ends early.
 pub(super) enum Failure {
@@ -27,14 +52,14 @@ impl From<ScriptError> for Failure {
 
 impl Failure {
     /// [`Self::judged`], with the kind of a constraint for the statements of a driver.
-    pub(super) fn judged_in(self, script: &Script, limits: &Limits) -> ScriptError {
+    pub(super) fn judged_in(self, script: &Script, limits: &Limits) -> RunError {
         let code = match &self {
             Self::Sqlite(error) if script.program.is_some() => error.sqlite_error(),
             _ => None,
         };
         match (code.map(|it| it.extended_code.get()), self.judged(limits)) {
-            (Some(code), ScriptError::Constraint(text)) => ScriptError::Violation(code, text),
-            (_, error) => error,
+            (Some(code), ScriptError::Constraint(text)) => RunError::Violation(code, text),
+            (_, error) => RunError::Script(error),
         }
     }
 

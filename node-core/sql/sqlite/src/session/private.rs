@@ -5,7 +5,7 @@
 
 use std::io;
 
-use super::{Failure, Script, ScriptError, Session, Transaction};
+use super::{Failure, RunError, Script, ScriptError, Session, Transaction};
 
 impl Session {
     /// Runs the next statement of a transaction. The first one comes with `opening`, the statements that began it.
@@ -14,7 +14,7 @@ impl Session {
         script: &Script,
         opening: Option<&[String]>,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-    ) -> Result<(), ScriptError> {
+    ) -> Result<(), RunError> {
         if opening.is_some() {
             self.refresh()?;
         }
@@ -35,7 +35,7 @@ impl Session {
         self.is_stale |= transaction.changes_connection;
         if self.database.lock().has_dropped_commit() {
             self.is_stale = true;
-            return Err(ScriptError::Writes);
+            return Err(ScriptError::Writes.into());
         }
         if !self.is_in_transaction() && !self.database.lock().has_changes() {
             // It may have been a rollback.

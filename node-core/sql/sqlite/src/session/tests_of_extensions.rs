@@ -68,9 +68,9 @@ fn step(session: &mut Session, sql: &str) -> Result<String, ScriptError> {
     let (opening, mut rows) = (["SAVEPOINT first".to_owned()], Vec::new());
     let opening = (!session.is_in_transaction()).then_some(&opening[..]);
     let script = Script { program: Some(program.into()), ..script("") };
-    session.run_in_transaction(&script, opening, &mut |piece| {
-        io::Write::write_all(&mut rows, piece)
-    })?;
+    session
+        .run_in_transaction(&script, opening, &mut |piece| io::Write::write_all(&mut rows, piece))
+        .map_err(RunError::without_code)?;
     Ok(String::from_utf8_lossy(&rows).into_owned())
 }
 

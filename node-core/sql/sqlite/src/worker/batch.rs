@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{BatchEnd, Kind, Queried, write_frame};
-use crate::{Limits, Script, ScriptError, Session, packed::take_database, put_packed};
+use crate::{Limits, RunError, Script, ScriptError, Session, packed::take_database, put_packed};
 
 /// Bytes of changed pages and rows from which on the other scripts wait for the next commit.
 const COMMIT_BYTES: usize = 16 << 20;
@@ -106,7 +106,8 @@ impl Batch {
         script: &Script,
         opening: Option<&[String]>,
     ) -> io::Result<()> {
-        let result = session.as_mut().map_err(|error| error.clone()).and_then(|session| {
+        let opened = session.as_mut().map_err(|error| RunError::Script(error.clone()));
+        let result = opened.and_then(|session| {
             session.run_in_transaction(script, opening, &mut |piece| self.rows.write_all(piece))
         });
         if result.is_err() {
@@ -140,7 +141,7 @@ impl Batch {
     fn run(&mut self, session: &mut Result<Session, ScriptError>, script: Script, short: Short) {
         let session = match session {
             Ok(session) => session,
-            Err(error) => return self.end.results.push(Queried::Failed(error.clone())),
+            Err(error) => return self.end.results.push(Queried::Failed(error.clone().into())),
         };
         let is_shortened = self.begun.is_some() && short.millis < script.time_millis;
         let millis = if is_shortened { short.millis } else { script.time_millis };
@@ -159,7 +160,7 @@ impl Batch {
         }
         self.end.results.push(match result {
             Ok(_) => Queried::Rows(self.rows.len() - before),
-            Err(ScriptError::Time(_)) if is_shortened => Queried::Long,
+            Err(RunError::Script(ScriptError::Time(_))) if is_shortened => Queried::Long,
             Err(_) if is_full && script.is_read_only => Queried::Long,
             Err(error) => Queried::Failed(error),
         });
