@@ -7,14 +7,13 @@ use std::{
 };
 
 use tako_coordinator::{ConfigStore, Coordinator, CoordinatorError, CoordinatorOptions, Created};
-use tako_flatbuf::{MemoryNetwork, Network, TcpNetwork};
+use tako_flatbuf::{MemoryNetwork, Network};
 use tako_journal::{Blocking, fault::MemDisk, replace_file};
 use tako_snapshot::Store;
 use tako_types::{ErrorKind, config::Published};
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     sync::{Notify, oneshot},
     task::JoinHandle,
 };
@@ -36,12 +35,15 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Case {
     folder: TempDir,
+    /// Coordinators dial the addresses in [`CONFIG`], which must not reach the ports of this machine.
+    network: MemoryNetwork,
     store: Option<Arc<dyn ConfigStore>>,
 }
 
 impl Case {
     fn new() -> Self {
-        let case = Self { folder: TempDir::new().expect("a folder"), store: None };
+        let folder = TempDir::new().expect("a folder");
+        let case = Self { folder, network: MemoryNetwork::new(), store: None };
         case.write(CONFIG);
         case
     }
@@ -65,12 +67,12 @@ impl Case {
             store: self.store.clone(),
             watch_interval: Duration::from_millis(5),
             store_interval: Duration::from_millis(5),
-            ..CoordinatorOptions::new(id, self.file(), var, Arc::new(TcpNetwork))
+            ..CoordinatorOptions::new(id, self.file(), var, Arc::new(self.network.as_host(id)))
         }
     }
 
     async fn start(&self, id: &str) -> Running {
-        serve(Coordinator::start(self.options(id)).await.expect("it starts"))
+        serve(self.options(id)).await
     }
 
     async fn refusal(&self, id: &str) -> CoordinatorError {
@@ -81,17 +83,20 @@ impl Case {
     }
 }
 
-fn serve(coordinator: Coordinator) -> Running {
+async fn serve(options: CoordinatorOptions) -> Running {
+    let network = options.network.clone();
+    let coordinator = Coordinator::start(options).await.expect("it starts");
     let address = coordinator.local_address();
     let reload = coordinator.reload_handle();
     let (stop, stopped) = oneshot::channel::<()>();
     let task = tokio::spawn(coordinator.serve(async move {
         let _ = stopped.await;
     }));
-    Running { address, reload, stop, task }
+    Running { network, address, reload, stop, task }
 }
 
 struct Running {
+    network: Arc<dyn Network>,
     address: String,
     reload: Arc<Notify>,
     stop: oneshot::Sender<()>,
@@ -106,7 +111,7 @@ impl Running {
 
     /// Returns the status line and headers in lower case, and the body.
     async fn get(&self, path: &str, header: &str) -> (String, Vec<u8>) {
-        let mut stream = TcpStream::connect(&self.address).await.expect("it listens");
+        let mut stream = self.network.connect(&self.address).await.expect("it listens");
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{header}\r\n");
         stream.write_all(request.as_bytes()).await.expect("sent");
@@ -344,7 +349,7 @@ async fn who_is_told_to_look_takes_the_file_at_once() {
     let case = Case::new();
     let mut options = case.options("c1");
     options.watch_interval = Duration::from_secs(3_600);
-    let running = serve(Coordinator::start(options).await.expect("it starts"));
+    let running = serve(options).await;
     running.until_epoch(1).await;
     for number in [2, 3] {
         case.write(&format!("{CONFIG}request_deadline: {number}s\n"));
@@ -417,12 +422,11 @@ async fn at_rest_it_asks_the_store_for_one_listing_and_one_document_each_half_mi
     let store = Store::in_memory();
     let var = case.folder.path().join("var");
     let options = CoordinatorOptions {
-        network: Arc::new(MemoryNetwork::new().as_host("c1")),
         bind: Some("c1:80".to_owned()),
         store: Some(Arc::new(store.clone())),
-        ..CoordinatorOptions::new("c1", case.file(), var, Arc::new(TcpNetwork))
+        ..CoordinatorOptions::new("c1", case.file(), var, Arc::new(case.network.as_host("c1")))
     };
-    let running = serve(Coordinator::start(options).await.expect("it starts"));
+    let running = serve(options).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     let before = store.counts();
     tokio::time::sleep(Duration::from_secs(600)).await;
