@@ -23,12 +23,12 @@ READY_SECONDS = 90
 
 
 def check(policies, tako, work):
-    # moto reads this variable during its import. It allows this many calls without permissions: those
-    # below that create users and the bucket.
-    os.environ["INITIAL_NO_AUTH_ACTION_COUNT"] = "10"
     import boto3
     import logging
+    from moto import settings
 
+    # moto allows this many calls without permissions: those below that create users and the bucket.
+    settings.INITIAL_NO_AUTH_ACTION_COUNT = 10
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
     moto = start_moto()
     endpoint = f"http://127.0.0.1:{moto.port}"
