@@ -77,10 +77,11 @@ async fn a_step_of_a_few_mebibytes_costs_at_most_four_puts_and_lists_compaction_
     assert!(gets <= 18 * steps, "{gets} GET for {steps} steps");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// Time is paused, because a compaction polls the store for as long as it takes.
+#[tokio::test(start_paused = true)]
 async fn each_further_replica_opens_a_step_with_one_list_ten_gets_and_no_put() {
     let config = one_bucket(3).replace("300ms", "1h").replace("partitions: 4", ONE_PARTITION);
-    let mut cluster = Cluster::new(&config);
+    let mut cluster = Cluster::in_runtime_time(&config);
     let mut stores = BTreeMap::new();
     for id in THREE {
         stores.insert(id.to_owned(), start_counted(&mut cluster, id).await);
