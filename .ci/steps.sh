@@ -289,10 +289,10 @@ step_soak() {
     timeout --verbose --kill-after 60 150m loadtest/run soak --tako target/dist/tako --out target/ci/soak
 }
 
-step seldom instances "guests boot from Terraform's user data, and serve"
+step seldom instances "guests run the scripts of Terraform's instances, boot from their user data, and serve"
 step_instances() {
     cargo build --profile dist --package tako
-    TAKO=$PWD/target/dist/tako timeout --verbose --signal KILL 75m terraform/check guests
+    TAKO=$PWD/target/dist/tako timeout --verbose --signal KILL 100m terraform/check boot group guests
 }
 
 step seldom mutations 'the tests of each rule of tests/rules fail without it'

@@ -3,7 +3,7 @@
 
 boot.py runs as a process against moto, which replaces S3 and Secrets Manager, and a small metadata
 service that requires version 2. Its signatures are compared with botocore's. disk.sh runs with fake
-commands that only record their arguments. Everything stays in a temporary folder and on loopback.
+commands that only record their arguments. in_guest.py runs this file in an emulated machine.
 """
 import datetime
 import getpass

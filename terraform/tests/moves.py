@@ -15,7 +15,8 @@ import urllib.request
 
 import yaml
 
-WAIT_SECONDS = 60
+# node_group.py uses it in an emulated machine, which is slow.
+WAIT_SECONDS = 600
 VALUES = 40
 
 

@@ -3,7 +3,8 @@
 The coordinator runs scale.py against moto. For each instance that moto then lists, this module starts the
 rendered node and leave.py, with a metadata service of its own. moto keeps no instance in a lifecycle hook,
 so a small server takes the call that ends one.
-In: the outputs of module tako and a `tako` program. Out: pairs (name of the check, problem or "").
+
+    node_group.py OUTPUTS TAKO      in_guest.py runs this; OUTPUTS has those of module tako, as JSON
 """
 import contextlib
 import getpass
@@ -17,12 +18,13 @@ import threading
 import time
 import urllib.parse
 import urllib.request
+from pathlib import Path
 
 import boto3
 import moves
 import yaml
 from boot_test import REGION, MetadataService, serve, stop
-from moto import settings
+from botocore.config import Config
 from moto.server import ThreadedMotoServer
 
 GROUP = "shop-node"
@@ -95,13 +97,12 @@ class Instance:
 def autoscaling(cleanup):
     """Starts moto with an empty group. Returns its address, and a function that lists the instances."""
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
-    # The step `policies` may have turned the check of permissions on.
-    settings.INITIAL_NO_AUTH_ACTION_COUNT = float("inf")
     moto = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     moto.start()
     cleanup.callback(moto.stop)
     endpoint = "http://{}:{}".format(*moto.get_host_and_port())
-    client = boto3.Session("a", "b", region_name=REGION).client("autoscaling", endpoint_url=endpoint)
+    session, patient = boto3.Session("a", "b", region_name=REGION), Config(read_timeout=moves.WAIT_SECONDS)
+    client = session.client("autoscaling", endpoint_url=endpoint, config=patient)
     client.create_launch_configuration(
         LaunchConfigurationName=GROUP, ImageId="ami-12c6146b", InstanceType="i4g.large"
     )
@@ -127,7 +128,7 @@ def check(outputs, tako, work):
         try:
             yield from run(cluster, cleanup)
         except (TimeoutError, OSError) as error:
-            yield "the node group", f"{error}; the logs are in {work}"
+            yield "the node group", str(error)
 
 
 def run(cluster, cleanup):
@@ -178,3 +179,15 @@ def run(cluster, cleanup):
     yield "at a spot notice, the node leaves", logs if "stops with its partitions" in logs else ""
     lost = [number for number in range(moves.VALUES) if ask(f"/values/{number}") != b"kept"]
     yield "all values are there", str(lost) if lost else ""
+
+
+def main():
+    outputs, failed = json.loads(Path(sys.argv[1]).read_text()), False
+    for name, problem in check(outputs, sys.argv[2], Path("group").resolve()):
+        print(f"   {'FAILED' if problem else 'ok':6} {name} {problem}".rstrip())
+        failed = failed or bool(problem)
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
