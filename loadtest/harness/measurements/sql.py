@@ -209,18 +209,27 @@ def lose_writer(workspace: Workspace, options: Options, cluster: Cluster, writer
 def lose_file(workspace: Workspace, options: Options) -> None:
     file, restored = workspace.folder / "copied.db", workspace.folder / "restored.db"
     replica = f"file://{workspace.folder}/replica"
-    with committing([sqlite_client(workspace, file)], options.value_bytes) as answered:
-        time.sleep(0.5)
-        copier = workspace.start("litestream", "litestream", "replicate", file, replica)
-        time.sleep(4.5)
-        copier.child.kill()
-        count = len(answered)
-    found = 0
-    # Litestream may have copied nothing yet.
-    with contextlib.suppress(Failure, sqlite3.Error):
+
+    def restored_rows() -> int:
+        restored.unlink(missing_ok=True)
         output_of("litestream", "restore", "-o", restored, replica)
         with contextlib.closing(sqlite3.connect(restored)) as database:
-            found = database.execute(COUNT).fetchone()[0]
+            return int(database.execute(COUNT).fetchone()[0])
+
+    def has_copy() -> bool:
+        with contextlib.suppress(Failure):
+            return restored_rows() == 0
+        return False
+
+    client = sqlite_client(workspace, file)
+    copier = workspace.start("litestream", "litestream", "replicate", file, replica)
+    # The load begins only then, so that Litestream's start does not count as a loss.
+    copier.wait_until("Litestream's first copy", has_copy, 60, every=0.5)
+    with committing([client], options.value_bytes) as answered:
+        time.sleep(5)
+        copier.child.kill()
+        count = len(answered)
+    found = restored_rows()
     workspace.figures.note("loss: SQLite with Litestream", answered=count, lost=max(0, count - found))
     workspace.figures.versions["Litestream"] = version_of("litestream", "version")
     print(f"SQLite with Litestream: {count - found} of {count} lost")
