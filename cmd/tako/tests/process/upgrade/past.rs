@@ -1,4 +1,4 @@
-//! Opens the log, the history and the feed that release 0.2.0 has left, with its marks, times and cursors.
+//! Opens the log, the history and the feed that releases from 0.2.0 on have left, with their marks, times and cursors.
 
 use std::{collections::BTreeMap, fs};
 
@@ -20,9 +20,9 @@ fn configured() -> Cluster {
     cluster
 }
 
-fn unpacked() -> Cluster {
+fn unpacked(release: &str) -> Cluster {
     let cluster = configured();
-    left_by("bd672cbe", &cluster);
+    left_by(release, &cluster);
     cluster
 }
 
@@ -70,9 +70,8 @@ fn diary(port: u16, query: &str) -> Value {
     })
 }
 
-#[test]
-fn marks_times_and_cursors_of_the_third_release_still_work() {
-    let mut cluster = unpacked();
+fn check_marks_times_and_cursors(release: &str) {
+    let mut cluster = unpacked(release);
     cluster.start();
     let (port, first) = (cluster.proxy, kept(&cluster, "first"));
     must_have(&cluster, &["n1", "n2", "n3"]);
@@ -108,9 +107,8 @@ fn marks_times_and_cursors_of_the_third_release_still_work() {
     cluster.must_order(&["ctl", "scrub"]);
 }
 
-#[test]
-fn the_store_of_the_third_release_serves_its_log_without_any_disk() {
-    let mut cluster = unpacked();
+fn check_log_without_disks(release: &str) {
+    let mut cluster = unpacked(release);
     fs::remove_dir_all(cluster.var().join("data")).expect("the disks are lost");
     cluster.start();
     assert_eq!(values(cluster.proxy), ["second", "", "only in the log"]);
@@ -118,9 +116,8 @@ fn the_store_of_the_third_release_serves_its_log_without_any_disk() {
     assert_eq!(diary(cluster.proxy, "at=first"), "first");
 }
 
-#[test]
-fn the_store_of_the_third_release_is_restored_to_a_time_and_from_its_backup() {
-    let source = unpacked();
+fn check_restores(release: &str) {
+    let source = unpacked(release);
     let (from, first) = (store(&source), kept(&source, "first"));
     for (state, expected) in
         [(["--at", &first], ["first", "first", ""]), (["--snapshot", "second"], ["second", "", ""])]
@@ -135,4 +132,53 @@ fn the_store_of_the_third_release_is_restored_to_a_time_and_from_its_backup() {
         assert_eq!(values(cluster.proxy), expected);
         assert_eq!(diary(cluster.proxy, "read"), expected[0]);
     }
+}
+
+#[test]
+fn marks_times_and_cursors_of_the_third_release_still_work() {
+    check_marks_times_and_cursors("bd672cbe");
+}
+
+#[test]
+fn the_store_of_the_third_release_serves_its_log_without_any_disk() {
+    check_log_without_disks("bd672cbe");
+}
+
+#[test]
+fn the_store_of_the_third_release_is_restored_to_a_time_and_from_its_backup() {
+    check_restores("bd672cbe");
+}
+
+#[test]
+fn marks_times_and_cursors_of_the_fourth_release_still_work() {
+    check_marks_times_and_cursors("v0.3.0");
+}
+
+#[test]
+fn the_store_of_the_fourth_release_serves_its_log_without_any_disk() {
+    check_log_without_disks("v0.3.0");
+}
+
+#[test]
+fn the_store_of_the_fourth_release_is_restored_to_a_time_and_from_its_backup() {
+    check_restores("v0.3.0");
+}
+
+#[test]
+fn shards_vectors_a_purge_a_revert_and_a_logged_backup_of_the_fourth_release_open_whole() {
+    let mut cluster = unpacked("v0.3.0");
+    cluster.start();
+    let port = cluster.proxy;
+    let summary = "SELECT count(*), sum(x = 'above the shards'), sum(x = zeroblob(100000)) FROM t";
+    assert_eq!(sql(port, "large", None, summary), Some(json!([[680, 2, 678]])));
+    let nearest = "SELECT id FROM vector_top_k('near', '[0, 1]', 1)";
+    assert_eq!(sql(port, "vectors", None, nearest), Some(json!([[2]])));
+    assert_eq!(sql(port, "purged", None, "SELECT x FROM t"), None);
+    assert_eq!(must_get(port, "reverted").as_deref(), Some("first"));
+
+    let (store, mistake) = (store(&cluster), kept(&cluster, "mistake"));
+    cluster.must_order(&["ctl", "backup", "verify", "logged", "--store", &store]);
+    cluster
+        .must_order(&["ctl", "revert", "--store", &store, "--at", &mistake, "--key", "reverted"]);
+    assert_eq!(must_get(port, "reverted").as_deref(), Some("mistake"));
 }
