@@ -65,10 +65,14 @@ impl History<'_> {
         late_after(self.settings.snapshot.interval)
     }
 
+    /// The length of the history; `None` if the cluster keeps none.
+    pub(crate) fn window(&self) -> Option<Duration> {
+        self.settings.history_of(self.document.and_then(Published::cluster_id))
+    }
+
     /// The time with the start of the window; an error if the cluster keeps no history.
     pub(crate) fn point(&self, at_micros: u64, now_micros: u64) -> Result<PointInTime, UndoError> {
-        let cluster = self.document.and_then(Published::cluster_id);
-        let Some(history) = self.settings.history_of(cluster) else {
+        let Some(history) = self.window() else {
             let what = "this cluster keeps no history; set history: 1d for the future, and use a backup for the past";
             return Err(UndoError::new(ErrorKind::Invalid, what));
         };

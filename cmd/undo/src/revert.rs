@@ -95,9 +95,10 @@ impl Revert<'_> {
     /// # Errors
     /// [`UndoError`]. A repetition with the same order goes on where this one has ended.
     pub async fn run(&self) -> Result<Report, UndoError> {
+        // The plan is refused without a history, so a wait would be in vain.
         let ahead_micros = match self.order.values {
-            Some(_) => self.history.ahead_micros().await,
-            None => 0,
+            Some(_) if self.history.window().is_some() => self.history.ahead_micros().await,
+            _ => 0,
         };
         let clock = ClusterClock::ask(self.server, self.clock, self.started).await?;
         let own = Start {

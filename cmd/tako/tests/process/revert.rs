@@ -250,3 +250,18 @@ fn a_key_and_a_prefix_need_not_be_utf_8() {
         assert_eq!(keys.map(|key| must_get(cluster.proxy, key).unwrap_or_default()), expected);
     }
 }
+
+#[test]
+fn a_revert_without_history_is_refused_before_it_waits_for_timestamps() {
+    let mut cluster = Cluster::new(3);
+    cluster.more = "history: off\n".to_owned();
+    cluster.configure("1s", 3);
+    cluster.start();
+    let ahead = format!("x-timestamp: {}\r\n", SystemClock.now_micros() + 25_000_000);
+    let (status, _) =
+        http_with("PUT", cluster.proxy, "/values/k", &ahead, b"v").expect("an answer");
+    assert!(status < 300, "{status}");
+    let done = command(&cluster, &["--at", &now(), "--key", "k"]).output().expect("it runs");
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(said.contains("keeps no history") && !said.contains("begins only at"), "{said}");
+}
