@@ -103,8 +103,8 @@ impl StoreArgs {
                 Ok(found) => return Ok(found),
                 Err(error) => {
                     let text = format!(
-                        "the coordinators name the store {url}: {error}; set the store's variables as they have them, \
-                         or give --store"
+                        "the coordinators name the store {url}: {error}; `tako ctl status` shows whether the nodes \
+                         reach it. If they do, set the store's variables as they have them, or give --store"
                     );
                     trouble = trouble.or(Some(Failure::new(error.kind(), text)));
                 }
