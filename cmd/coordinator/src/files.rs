@@ -22,6 +22,8 @@ use crate::{
     file_authority::FileAuthority,
 };
 
+/// The configuration that was in force when this folder was empty, if the file changed it (`replaced.rs`).
+const REPLACED: &str = "replaced.yaml";
 const MANDATE: &str = "file.json";
 /// Largest part of `file.json` that is read, far more than it ever has.
 const MANDATE_BYTES_MAX: usize = 64 << 10;
@@ -129,6 +131,16 @@ impl Files {
             replace_file_like(disk, folder, name, &content, path)
         };
         self.run(&self.config, replace).await
+    }
+
+    /// Saves the text of a configuration that the file replaces, and returns the path of the copy.
+    pub(crate) async fn keep_replaced(&self, text: String) -> Result<PathBuf, CoordinatorError> {
+        let model = self.config.clone();
+        let keep = move |disk: &dyn Disk, folder: &Path| {
+            replace_file_like(disk, folder, REPLACED, text.as_bytes(), &model)
+        };
+        self.run(&self.folder, keep).await?;
+        Ok(self.folder.join(REPLACED))
     }
 
     /// Creates the folder of published configurations if it is missing.

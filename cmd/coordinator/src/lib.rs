@@ -40,6 +40,7 @@ mod migration;
 mod outdated_file;
 mod publish;
 mod publisher;
+mod replaced;
 mod safe;
 mod server;
 mod state;

@@ -2,13 +2,14 @@
 //!
 //! Such a coordinator cannot know if its file was edited, so it compares the file with the configurations in the store.
 //!
-//! Invariant: a file is outdated only if it repeats a configuration that a running cluster has left behind. A stopped or
-//! restored cluster takes the file, because its nodes may be about to start at the file's addresses.
+//! Invariant: a file is outdated only if it repeats a configuration that the cluster has left behind. It does not matter
+//! if the nodes run, unless the whole cluster returns to other addresses. A restore copies only one configuration, so the
+//! first file of a restored cluster is never left behind.
 
 use tako_types::config::{Config, Published};
 
 use crate::{
-    ConfigStore, CoordinatorOptions, Nodes, StoreError,
+    ConfigStore, CoordinatorError, CoordinatorOptions, Nodes, StoreError,
     decide::{Decision, Numbering, decide},
 };
 
@@ -24,10 +25,13 @@ pub(crate) async fn is_outdated(
 ) -> Result<bool, StoreError> {
     let numbering = Numbering { id: &options.id, shared: true };
     let decision =
-        |document: &Published| decide(Some(document), file, &options.config_path, numbering).ok();
-    if !matches!(decision(in_force), Some(Decision::Publish(..))) {
-        return Ok(false);
-    }
+        |document: &Published| decide(Some(document), file, &options.config_path, numbering);
+    let is_refused = match decision(in_force) {
+        Ok(Decision::Publish(..)) => false,
+        // The file may be from before a migration. The advice of the refusal would then mislead.
+        Err(CoordinatorError::Config { .. }) => true,
+        _ => return Ok(false),
+    };
     // The newest configuration without a migration is not left behind, because its file aborts a migration.
     let mut is_left_behind = false;
     for number in (1..=in_force.epoch.number).rev().take(SEARCH_MAX) {
@@ -38,15 +42,37 @@ pub(crate) async fn is_outdated(
             continue;
         }
         // The file may finish a migration back to an earlier deployment.
-        if earlier.config.active_deployment().origin() != file.active_deployment().origin() {
+        if !is_refused
+            && earlier.config.active_deployment().origin() != file.active_deployment().origin()
+        {
             break;
         }
         let earlier = earlier.of_cluster(in_force.cluster.clone());
-        if decision(&earlier) == Some(Decision::Keep) {
-            let nodes = Nodes::new(options.network.clone(), &options.id);
-            return Ok(is_left_behind && !nodes.standings(in_force).await.is_empty());
+        if matches!(decision(&earlier), Ok(Decision::Keep)) {
+            return Ok(
+                is_refused || (is_left_behind && !starts_elsewhere(options, in_force, file).await)
+            );
         }
         is_left_behind = true;
     }
     Ok(false)
+}
+
+/// True if the cluster is stopped, and `file` has other addresses for this coordinator and for all nodes. The
+/// nodes are then about to start at the file's addresses.
+async fn starts_elsewhere(
+    options: &CoordinatorOptions,
+    in_force: &Published,
+    file: &Config,
+) -> bool {
+    let keeps_coordinator =
+        in_force.config.coordinators.get(&options.id) == file.coordinators.get(&options.id);
+    let keeps_node = file.active_deployment().nodes().any(|node| {
+        in_force.node(&node.id).is_some_and(|known| known.rpc_address() == node.rpc_address())
+    });
+    if keeps_coordinator || keeps_node {
+        return false;
+    }
+    let nodes = Nodes::new(options.network.clone(), &options.id);
+    nodes.standings(in_force).await.is_empty()
 }

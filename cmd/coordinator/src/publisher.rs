@@ -47,6 +47,7 @@ use crate::{
     migration::{idle::IdleSteps, standings::Nodes},
     outdated_file::is_outdated,
     publish::{Found, Only, Wanted, lay_out, parse, publish, warn},
+    replaced,
     state::{Shared, Source},
 };
 
@@ -538,12 +539,14 @@ async fn mandate_at_start(
 ) -> Result<(FileAuthority, Only<'static>), CoordinatorError> {
     let Some(store) = &options.store else { return Ok((FileAuthority::of(text), Only::Any)) };
     let state = files.file_authority().await?;
-    if let (None, None, Some(newest)) = (&state, &found.kept, &found.newest)
-        && is_outdated(options, store.as_ref(), &files.named(newest).published, config).await?
-    {
-        let ended = FileAuthority::of(text).ended();
-        files.keep_mandate(&ended).await?;
-        return Ok((ended, Only::Own));
+    if let (None, None, Some(newest)) = (&state, &found.kept, &found.newest) {
+        let in_force = files.named(newest);
+        if is_outdated(options, store.as_ref(), &in_force.published, config).await? {
+            let ended = FileAuthority::of(text).ended();
+            files.keep_mandate(&ended).await?;
+            return Ok((ended, Only::Own));
+        }
+        replaced::save_and_warn(options, files, &in_force.published, config).await?;
     }
     let Some(file_authority) = state.and_then(|kept| kept.of_either(text)) else {
         // The file was written while no coordinator ran, or the disk is new.
@@ -590,7 +593,7 @@ fn review(
     let is_same = succession::is_goal(published, file);
     match decide(Some(published), file, &options.config_path, numbering) {
         Ok(Decision::Keep) if is_same || !is_master => Ok(()),
-        Err(error) if !is_master => Err(error),
+        Err(error) if !is_master && !matches!(error, CoordinatorError::Config { .. }) => Err(error),
         _ => Err(CoordinatorError::Superseded { in_force: published.epoch.number }),
     }
 }

@@ -321,7 +321,7 @@ async fn coordinators_of_one_store_agree_and_only_the_master_numbers() {
     other.stop().await;
     // Without its disk, the master continues from the newest configuration in the store.
     std::fs::remove_dir_all(case.folder.path().join("var")).expect("it was there");
-    case.write(CONFIG);
+    case.write(&format!("{CONFIG}request_deadline: 7s\n"));
     let master = case.start("c1").await;
     assert_eq!(master.published().await.epoch.number, 3);
     master.stop().await;

@@ -5,7 +5,9 @@ use std::fs;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Cluster, json, must_be_ready, must_get, must_put, signal, wait_for};
+use crate::support::{
+    Cluster, free_port, json, must_be_ready, must_get, must_put, signal, wait_for,
+};
 
 fn epochs(cluster: &Cluster) -> Vec<Option<u64>> {
     let mut ports = vec![cluster.proxy];
@@ -65,6 +67,69 @@ fn a_new_coordinator_ignores_an_outdated_file_until_it_is_edited() {
         assert_eq!(status.to_string().contains("the file is older"), epoch == 2, "{status}");
         cluster.kill_last_by_hand();
     }
+}
+
+/// Starts the coordinator with this file and an empty folder, and returns its status.
+fn start_new_coordinator(cluster: &mut Cluster, text: &str) -> Value {
+    fs::remove_dir_all(cluster.var().join("etc/coordinator-c1")).expect("it was there");
+    fs::write(cluster.config(), text).expect("written");
+    cluster.start_by_hand("coordinator", "c1");
+    wait_for("the coordinator", || json(cluster.coordinator, "/status"))
+}
+
+#[test]
+fn a_stopped_cluster_takes_an_outdated_file_only_if_all_addresses_differ() {
+    for is_elsewhere in [false, true] {
+        let mut cluster = Cluster::started(1);
+        let outdated = fs::read_to_string(cluster.config()).expect("the file");
+        let port = cluster.coordinator;
+        assert!(cluster.stop().success());
+        cluster.nodes[0] = (free_port(), free_port());
+        if is_elsewhere {
+            cluster.coordinator = free_port();
+        }
+        cluster.configure("2s", 1);
+        cluster.start_by_hand("coordinator", "c1");
+        wait_for("the coordinator", || json(cluster.coordinator, "/status"));
+        cluster.kill_last_by_hand();
+
+        cluster.coordinator = port;
+        let status = start_new_coordinator(&mut cluster, &outdated);
+        assert_eq!(status["epoch"]["number"], if is_elsewhere { 3 } else { 2 }, "{status}");
+        assert_eq!(status.to_string().contains("the file is older"), !is_elsewhere, "{status}");
+    }
+}
+
+#[test]
+fn a_new_coordinator_says_what_its_file_changes_and_saves_the_former_configuration() {
+    let mut cluster = Cluster::started(1);
+    let former = json(cluster.coordinator, "/status").expect("it answers");
+    assert!(cluster.stop().success());
+    cluster.configure("2s", 1);
+    let edited = fs::read_to_string(cluster.config()).expect("the file");
+    assert_eq!(start_new_coordinator(&mut cluster, &edited)["epoch"]["number"], 2);
+    wait_for("the warning", || {
+        let log = fs::read_to_string(cluster.var().join("log/c1.log")).ok()?;
+        log.contains("It changes snapshot.interval. ").then_some(())
+    });
+    let saved = cluster.var().join("etc/coordinator-c1/replaced.yaml");
+    fs::rename(saved, cluster.config()).expect("it was saved");
+    let status = wait_for("epoch 3", || {
+        json(cluster.coordinator, "/status").filter(|it| it["epoch"]["number"] == 3)
+    });
+    assert_eq!(status["epoch"]["sha256"], former["epoch"]["sha256"]);
+}
+
+#[test]
+fn a_new_coordinator_calls_the_file_from_before_an_attach_older() {
+    let mut cluster = crate::migrate::started();
+    let outdated = fs::read_to_string(cluster.config()).expect("the file");
+    let (http, rpc) = cluster.nodes[3];
+    cluster.start_by_hand("node", "n4");
+    cluster.must_order(&["ctl", "attach", &format!("127.0.0.1:{http}:{rpc}")]);
+    cluster.kill("c1");
+    let status = start_new_coordinator(&mut cluster, &outdated);
+    assert!(status.to_string().contains("the file is older"), "{status}");
 }
 
 #[test]

@@ -1,0 +1,67 @@
+//! Saves and reports the configuration that the file of a coordinator with an empty folder replaces.
+//!
+//! The file may be an edited copy of an outdated one, which `outdated_file.rs` cannot recognise.
+//!
+//! Invariant: the copy and the warning come before the folder records the file, so a crash cannot skip them.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use tako_types::config::{Config, Published};
+
+use crate::{
+    CoordinatorError, CoordinatorOptions,
+    automatic::rebase::rebase,
+    decide::{Decision, Numbering, decide},
+    failover::succession,
+    files::Files,
+};
+
+/// Saves `in_force` as a file and warns, if `file` is going to change it. `in_force` must name its cluster.
+pub(crate) async fn save_and_warn(
+    options: &CoordinatorOptions,
+    files: &Files,
+    in_force: &Published,
+    file: &Config,
+) -> Result<(), CoordinatorError> {
+    let numbering = Numbering { id: &options.id, shared: true };
+    let applies = match decide(Some(in_force), file, &options.config_path, numbering) {
+        Ok(Decision::Publish(..)) => true,
+        // The end of a migration publishes the settings of the master's file.
+        Ok(Decision::Keep) => numbering.other_master(&in_force.config).is_none(),
+        Err(_) => false,
+    };
+    let (true, Ok(wanted)) = (applies, rebase(in_force, file)) else { return Ok(()) };
+    let former = succession::goal(in_force);
+    let keys = changed_keys("", &tree(&former), &tree(&wanted)).join(", ");
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let saved = files.keep_replaced(former.to_yaml()).await?;
+    tracing::warn!(
+        "the data directory is empty, so the file counts as your change of configuration {}. It \
+         changes {keys}. To get the former configuration back, copy {} over {}",
+        in_force.epoch.number,
+        saved.display(),
+        options.config_path.display()
+    );
+    Ok(())
+}
+
+fn tree(config: &Config) -> Value {
+    serde_json::from_str(&config.to_canonical_json()).unwrap_or_default()
+}
+
+/// The paths of the keys that differ. Values are left out, because some are secrets.
+fn changed_keys(path: &str, old: &Value, new: &Value) -> Vec<String> {
+    if old == new {
+        return Vec::new();
+    }
+    let (Some(before), Some(after)) = (old.as_object(), new.as_object()) else {
+        return vec![path.trim_start_matches('.').to_owned()];
+    };
+    let keys: BTreeSet<&str> = before.keys().chain(after.keys()).map(String::as_str).collect();
+    keys.into_iter()
+        .flat_map(|key| changed_keys(&format!("{path}.{key}"), &old[key], &new[key]))
+        .collect()
+}
