@@ -222,7 +222,9 @@ async fn a_backup_of_nodes_that_are_down_has_the_log_and_outlives_it() {
         cluster.store.root().clone().join("backups").join("down").join("log"),
     );
     store.rename(&list, &Path::from("aside")).await.expect("moved");
-    assert!(backups.find(&name).await.expect_err("no list").to_string().contains("log is missing"));
+    let unlisted = backups.find(&name).await.expect("found");
+    assert!(unlisted.logged.gaps[&PartitionId(0)].contains("log is missing"));
+    assert_eq!(unlisted.logged.partitions, backup.logged.partitions);
     store.rename(&Path::from("aside"), &list).await.expect("moved");
 
     lose(&cluster, "backups/down/log-").await;

@@ -29,6 +29,8 @@ use uuid::Uuid;
 use super::{
     AT_ONCE, Backup, BackupError, BackupName, Backups, HeldStep, Logged, Observer, Progress,
     document::{LOG_MARK, VerifiedCounts},
+    logged::LOGGED,
+    verify::{DAMAGED, damage_marker},
 };
 use crate::{Checkpoint, Published, SnapshotError, Store, clock::StoreClock, snapshots::bounded};
 
@@ -36,8 +38,8 @@ use crate::{Checkpoint, Published, SnapshotError, Store, clock::StoreClock, snap
 pub(crate) const FOLDER: &str = "backups";
 pub(crate) const DOCUMENT: &str = "document";
 const COUNTS: &str = "counts";
-/// Number of documents whose time is requested at once.
-const HEADS_AT_ONCE: usize = 64;
+/// Number of documents that are read at once.
+const READS_AT_ONCE: usize = 64;
 /// A backup's checkpoint of this age without a document is left over from an interrupted create.
 const ORPHAN_AGE: Duration = Duration::from_secs(3_600);
 /// Time limit of a create. It can be exceeded if the process was suspended.
@@ -59,8 +61,10 @@ pub struct Listed {
     pub name: BackupName,
     /// Its document, or the error of reading it.
     pub backup: Result<Backup, BackupError>,
-    /// True if an earlier verification stored its counts.
+    /// True if an earlier verification stored its counts, and no damage is known.
     pub verified: bool,
+    /// True if the last verification found damage, or if the backup has a gap.
+    pub damaged: bool,
 }
 
 impl Backups {
@@ -117,7 +121,7 @@ impl Backups {
         };
         // Counts without a document belong to an older backup of that name.
         self.store().delete(&self.object(name, COUNTS)).await?;
-        self.delete_logged(name, &objects).await?;
+        self.delete_log_and_marker(name, &objects).await?;
         let known = known.iter().map(BackupName::checkpoint).collect();
         let mark = NewCheckpoint { name: &name.checkpoint(), lifetime: None, known: Some(&known) };
         let stepped = self.store().stepped().await?;
@@ -186,14 +190,18 @@ impl Backups {
         let mut all = Vec::new();
         let objects = self.store().names(FOLDER).await?;
         for name in documents(&objects) {
-            let verified = objects.contains(&format!("{name}/{COUNTS}"));
             let backup = match self.find_among(&name, &objects).await {
                 // The backup was deleted in the meantime.
                 Err(BackupError::NotFound(_)) => continue,
                 Err(error) if error.kind().retry() => return Err(error),
                 other => other,
             };
-            all.push(Listed { name, backup, verified });
+            let damaged = backup.as_ref().is_ok_and(|backup| {
+                let marker = format!("{name}/{}", damage_marker(backup));
+                objects.contains(&marker) || !backup.logged.gaps.is_empty()
+            });
+            let verified = !damaged && objects.contains(&format!("{name}/{COUNTS}"));
+            all.push(Listed { name, backup, verified, damaged });
         }
         Ok(all)
     }
@@ -224,17 +232,9 @@ impl Backups {
         let Some(bytes) = self.store().read(&path).await? else {
             return Err(BackupError::NotFound(format!("there is no backup `{name}`")));
         };
-        match Backup::decode(&bytes) {
-            Ok(backup) if backup.name == *name => {
-                let logged = self.logged_of(&backup, bytes.ends_with(LOG_MARK), objects).await?;
-                Ok(Backup { logged, ..backup })
-            }
-            Ok(backup) => {
-                let what = format!("{path} is the document of `{}`", backup.name);
-                Err(BackupError::Invalid(what))
-            }
-            Err(what) => Err(BackupError::Invalid(format!("{path} is damaged: {what}"))),
-        }
+        let backup = decode_document(name, &path, &bytes).map_err(BackupError::Invalid)?;
+        let logged = self.logged_of(&backup, bytes.ends_with(LOG_MARK), objects).await?;
+        Ok(Backup { logged, ..backup })
     }
 
     /// Deletes a backup; later garbage collections delete its files. Returns `true` if any part of the backup
@@ -253,8 +253,23 @@ impl Backups {
             .try_collect()
             .await?;
         self.store().delete(&self.object(name, COUNTS)).await?;
-        self.delete_logged(name, &self.store().names(FOLDER).await?).await?;
+        self.delete_log_and_marker(name, &self.store().names(FOLDER).await?).await?;
         Ok(was_there || removed.iter().any(|count| 0 < *count))
+    }
+
+    /// Deletes a backup's log and its marker of damage among `objects`, which are paths below the folder of backups.
+    async fn delete_log_and_marker(
+        &self,
+        name: &BackupName,
+        objects: &[String],
+    ) -> Result<(), BackupError> {
+        let (log, marker) = (format!("{name}/{LOGGED}"), format!("{name}/{DAMAGED}"));
+        for object in objects {
+            if object.starts_with(&log) || object.starts_with(&marker) {
+                self.store().delete(&self.store().path(&format!("{FOLDER}/{object}"))).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The counts that an earlier verification stored for exactly this backup.
@@ -471,26 +486,40 @@ fn documents(objects: &[String]) -> Vec<BackupName> {
     names
 }
 
+/// Decodes the document of the backup `name`. The error text says what is wrong with it.
+fn decode_document(name: &BackupName, path: &Path, bytes: &[u8]) -> Result<Backup, String> {
+    match Backup::decode(bytes) {
+        Ok(backup) if backup.name == *name => Ok(backup),
+        Ok(backup) => Err(format!("{path} is the document of `{}`", backup.name)),
+        Err(what) => Err(format!("{path} is damaged: {what}")),
+    }
+}
+
+/// [`Backup::created_micros`], or the damage of the document.
+type Created = Result<u64, String>;
+
 impl Store {
-    /// The backups below this root, newest first, each with the time in microseconds at which the store took it.
+    /// The backups below this root, newest first, each with the time of its creation in microseconds. Those with a
+    /// damaged document come last, and have the damage instead.
     ///
-    /// Limits/cost: one LIST for 1,000 backups, and one HEAD for each, whatever their size.
+    /// Limits/cost: one LIST for 1,000 backups, and one GET for each, whatever their size.
     ///
     /// # Errors
     /// [`BackupError`] of the store.
-    pub async fn backup_times(&self) -> Result<Vec<(u64, BackupName)>, BackupError> {
+    pub async fn backup_times(&self) -> Result<Vec<(Created, BackupName)>, BackupError> {
         let folders = self.folders(FOLDER).await?;
         let names: Vec<_> = folders.into_iter().filter_map(|it| BackupName::new(it).ok()).collect();
         let time_of = |name: BackupName| async move {
-            let document = self.meta(&self.path(&format!("{FOLDER}/{name}/{DOCUMENT}"))).await?;
-            let Some(document) = document else { return Ok(None) };
-            let micros = u64::try_from(document.last_modified.timestamp_micros()).unwrap_or(0);
+            let path = self.path(&format!("{FOLDER}/{name}/{DOCUMENT}"));
+            let Some(bytes) = self.read(&path).await? else { return Ok(None) };
+            let micros = decode_document(&name, &path, &bytes).map(|it| it.created_micros);
             Ok::<_, BackupError>(Some((micros, name)))
         };
-        let found = stream::iter(names).map(time_of).buffer_unordered(HEADS_AT_ONCE);
+        let found = stream::iter(names).map(time_of).buffer_unordered(READS_AT_ONCE);
         let found: Vec<_> = found.try_collect().await?;
-        let mut times: Vec<_> = found.into_iter().flatten().collect();
-        times.sort_by(|one, other| other.cmp(one));
+        let mut times: Vec<(Created, BackupName)> = found.into_iter().flatten().collect();
+        times.sort_by_cached_key(|(micros, name)| (micros.as_ref().ok().copied(), name.clone()));
+        times.reverse();
         Ok(times)
     }
 }

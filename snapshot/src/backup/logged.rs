@@ -7,7 +7,8 @@
 //! They are copied, because the log is swept. They are not in the document, which earlier releases must be able to read.
 //!
 //! Invariant: they are written before the document, and count only for the backup with their time. The document has a
-//! mark if the list was written, so a lost list is never taken for an empty one.
+//! mark if the list was written, so a lost list is never taken for an empty one. A missing or damaged object is a gap,
+//! and the other objects stay usable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +17,14 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
-use super::{AT_ONCE, Backup, BackupError, BackupName, Backups, FOLDER, HeldStep, PastState};
+use super::{AT_ONCE, Backup, BackupError, Backups, FOLDER, HeldStep, PastState};
 use crate::{
     Flush, SnapshotError,
     log::{OUTSIDE, SectionPlace},
 };
 
 /// The name of the list, and the start of the names of the copies.
-const LOGGED: &str = "log";
+pub(super) const LOGGED: &str = "log";
 const FORMAT: u32 = 1;
 
 /// The writes that a backup has on top of its steps.
@@ -49,14 +50,26 @@ fn copy_path(backup: &Backup, p: PartitionId) -> String {
     format!("{OUTSIDE}{FOLDER}/{}/{LOGGED}-{}-{}", backup.name, backup.created_micros, p.0)
 }
 
-/// The result for a backup whose list is not in the store. If it had one, any partition may lack writes.
-fn without_list(backup: &Backup, had_list: bool) -> Logged {
-    if !had_list {
-        return Logged::default();
+/// The partitions that have a copy among `objects`, which are paths below the folder of backups.
+fn copies_among(backup: &Backup, objects: &[String]) -> BTreeSet<PartitionId> {
+    let start = format!("{}/{LOGGED}-{}-", backup.name, backup.created_micros);
+    let numbers = objects.iter().filter_map(|object| object.strip_prefix(start.as_str()));
+    numbers.filter_map(|number| number.parse().ok().map(PartitionId)).collect()
+}
+
+/// Decodes the list of exactly this backup. The error text continues a sentence that begins with the list's path.
+fn decode_list(backup: &Backup, bytes: Option<Bytes>) -> Result<LoggedForm, String> {
+    let bytes = bytes.ok_or("is missing")?;
+    let form: LoggedForm =
+        serde_json::from_slice(&bytes).map_err(|error| format!("is damaged ({error})"))?;
+    if form.format != FORMAT {
+        return Err(format!("has the unknown format {}", form.format));
     }
-    let gap = format!("{FOLDER}/{}/{LOGGED} is missing, or belongs to another backup", backup.name);
-    let gaps = backup.partitions.keys().map(|p| (*p, gap.clone())).collect();
-    Logged { partitions: BTreeSet::new(), gaps }
+    // An earlier release leaves the list when it deletes a backup, and may make another of that name.
+    if form.created_micros != backup.created_micros {
+        return Err("belongs to another backup".to_owned());
+    }
+    Ok(form)
 }
 
 impl Backups {
@@ -123,54 +136,52 @@ impl Backups {
         had_list: bool,
         objects: &[String],
     ) -> Result<Logged, BackupError> {
-        let path = self.object(&backup.name, LOGGED);
-        let Some(bytes) = self.store().read(&path).await? else {
-            let copies = format!("{}/{LOGGED}-{}-", backup.name, backup.created_micros);
-            return match objects.iter().find(|object| object.starts_with(&copies)) {
-                Some(copy) => Err(BackupError::Invalid(format!(
-                    "{path} is missing, although {FOLDER}/{copy} shows that the backup had it; put it back"
-                ))),
-                None => Ok(without_list(backup, had_list)),
-            };
+        let bytes = self.store().read(&self.object(&backup.name, LOGGED)).await?;
+        let mut partitions = copies_among(backup, objects);
+        let gaps: BTreeMap<PartitionId, String> = match decode_list(backup, bytes) {
+            Ok(form) => {
+                partitions.extend(form.partitions.into_iter().map(PartitionId));
+                form.gaps.into_iter().map(|(p, gap)| (PartitionId(p), gap)).collect()
+            }
+            Err(_) if !had_list && partitions.is_empty() => BTreeMap::new(),
+            // Only the list tells which partitions had a copy or a gap.
+            Err(what) => {
+                let name = &backup.name;
+                let gap =
+                    format!("{FOLDER}/{name}/{LOGGED} {what}, so any partition may lack writes");
+                backup.partitions.keys().map(|p| (*p, gap.clone())).collect()
+            }
         };
-        let damaged = |what: String| BackupError::Invalid(format!("{path} is damaged: {what}"));
-        let form: LoggedForm =
-            serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-        if form.format != FORMAT {
-            return Err(damaged(format!(
-                "it has format {}, this program knows {FORMAT}",
-                form.format
-            )));
-        }
-        // An earlier release leaves the list when it deletes a backup, and may make another of that name.
-        if form.created_micros != backup.created_micros {
-            return Ok(without_list(backup, had_list));
-        }
-        Ok(Logged {
-            partitions: form.partitions.into_iter().map(PartitionId).collect(),
-            gaps: form.gaps.into_iter().map(|(p, gap)| (PartitionId(p), gap)).collect(),
-        })
+        Ok(Logged { partitions, gaps })
     }
 
-    /// One partition of a backup: its step, and the writes on top of it.
+    /// One partition of a backup: its step, and the writes on top of it. It has a gap if the copy of these writes is
+    /// missing, or has a damaged head.
     ///
     /// # Errors
-    /// [`BackupError::Damaged`] if the copy of these writes is missing or damaged, and errors of the store.
+    /// [`BackupError`] if the store fails.
     pub async fn state_of(
         &self,
         backup: &Backup,
         p: PartitionId,
     ) -> Result<PastState, BackupError> {
-        let mut places = Vec::new();
+        let (mut places, mut gap) = (Vec::new(), backup.logged.gaps.get(&p).cloned());
         if backup.logged.partitions.contains(&p) {
             let path = copy_path(backup, p);
-            let head = self.snapshots.shared.head_at(&path).await.map_err(BackupError::of(p))?;
-            places.extend(SectionPlace::all_of(&path, &head));
+            match self.snapshots.shared.head_at(&path).await {
+                Ok(head) => places.extend(SectionPlace::all_of(&path, &head)),
+                Err(SnapshotError::Gone) => {
+                    let object = path.trim_start_matches(OUTSIDE);
+                    gap = Some(format!("the object {object} is missing"));
+                }
+                Err(SnapshotError::Corrupt(what)) => gap = Some(what),
+                Err(error) => return Err(BackupError::of(p)(error)),
+            }
         }
         Ok(PastState {
             base: backup.partitions.get(&p).map(|held| (held.checkpoint, held.step)),
             places,
-            gap: backup.logged.gaps.get(&p).cloned(),
+            gap,
             ..PastState::default()
         })
     }
@@ -178,7 +189,7 @@ impl Backups {
     /// The newest record of each stored key among the writes that a partition of a backup has from the log.
     ///
     /// # Errors
-    /// [`BackupError::Gaps`] if the log had a gap there, and as [`Self::state_of`].
+    /// [`BackupError::Gaps`] if the partition has a gap, [`BackupError::Damaged`] for damaged records, and errors of the store.
     pub async fn logged_records(
         &self,
         backup: &Backup,
@@ -203,27 +214,13 @@ impl Backups {
     /// Reads and checks the writes that a partition of a backup has from the log, and returns their number.
     pub(super) async fn count_logged(
         &self,
-        backup: &Backup,
         p: PartitionId,
+        state: &PastState,
     ) -> Result<u64, BackupError> {
-        let (state, mut count) = (self.state_of(backup, p).await?, 0);
-        let mut batches = self.rows_of(p, &state);
+        let (mut batches, mut count) = (self.rows_of(p, state), 0);
         while let Some(batch) = batches.try_next().await? {
             count += batch.len() as u64;
         }
         Ok(count)
-    }
-
-    /// Deletes the list and the copies among `objects`, which are paths below the folder of backups.
-    pub(super) async fn delete_logged(
-        &self,
-        name: &BackupName,
-        objects: &[String],
-    ) -> Result<(), BackupError> {
-        let start = format!("{name}/{LOGGED}");
-        for object in objects.iter().filter(|object| object.starts_with(&start)) {
-            self.store().delete(&self.store().path(&format!("{FOLDER}/{object}"))).await?;
-        }
-        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tako_types::{ErrorKind, PartitionId};
 
@@ -9,6 +10,14 @@ use super::{
     AT_ONCE, Backup, BackupError, Backups, Count, HeldStep, Observer, Progress,
     count::CheckedPages, document::VerifiedCounts, ranges::range_of,
 };
+
+/// The start of the name of the marker that a backup has while its last verification found damage.
+pub(super) const DAMAGED: &str = "damaged";
+
+/// The marker's name has the backup's time, because release 0.2.0 leaves it when it deletes the backup.
+pub(super) fn damage_marker(backup: &Backup) -> String {
+    format!("{DAMAGED}-{}", backup.created_micros)
+}
 
 /// Result of a verification.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -39,7 +48,7 @@ pub(super) struct CountedSteps {
 
 impl Backups {
     /// Reads and checks every record of a backup. The first counts without damage are kept in the store, and
-    /// later ones are compared with them.
+    /// later ones are compared with them. The store also keeps whether this verification found damage.
     ///
     /// Limits/cost: reads the whole backup; memory is bounded.
     ///
@@ -56,7 +65,9 @@ impl Backups {
         let mut verified = Verified { partitions, logged: 0, damage, compared: earlier.is_some() };
         verified.damage.extend(backup.logged.gaps.clone());
         for &partition in &backup.logged.partitions {
-            match self.count_logged(backup, partition).await {
+            let state = self.state_of(backup, partition).await?;
+            verified.damage.extend(state.gap.clone().map(|gap| (partition, gap)));
+            match self.count_logged(partition, &state).await {
                 Ok(count) => verified.logged += count,
                 Err(BackupError::Damaged { what, .. }) => {
                     verified.damage.insert(partition, what);
@@ -73,7 +84,21 @@ impl Backups {
             }
             None => {}
         }
+        // The caller gets the result also if the store is read-only.
+        if let Err(error) = self.set_damaged(backup, !verified.damage.is_empty()).await {
+            tracing::warn!(%error, "the result was not saved, so the list of backups does not show it");
+        }
         Ok(verified)
+    }
+
+    async fn set_damaged(&self, backup: &Backup, is_damaged: bool) -> Result<(), BackupError> {
+        let marker = self.object(&backup.name, &damage_marker(backup));
+        if is_damaged {
+            self.store().overwrite(&marker, Bytes::from_static(b"1")).await?;
+        } else if self.store().read(&marker).await?.is_some() {
+            self.store().delete(&marker).await?;
+        }
+        Ok(())
     }
 
     /// Counts of the given states, and the damage in them.

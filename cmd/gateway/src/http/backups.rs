@@ -35,7 +35,10 @@ async fn of_store(gateway: &Gateway, node: &LocalNode) -> Result<Value, String> 
     let listed = listing.await.map_err(|_| "the object store does not answer")?;
     let backups = listed.map_err(|error| error.to_string())?.into_iter();
     let backups: Vec<_> = backups
-        .map(|(micros, name)| json!({ "name": name.as_str(), "time": format_time(micros) }))
+        .map(|(micros, name)| match micros {
+            Ok(micros) => json!({ "name": name.as_str(), "time": format_time(micros) }),
+            Err(error) => json!({ "name": name.as_str(), "error": error }),
+        })
         .collect();
     let current = gateway.serving.replica_client().config.current();
     let rules = current.config.cluster.backups.iter();

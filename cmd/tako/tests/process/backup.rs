@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::support::{Cluster, http, must_be_ready, must_get, must_put, tako};
+use crate::support::{Cluster, http, json, must_be_ready, must_get, must_put, tako, wait_for};
 
 /// Runs `tako ctl …`, which must succeed, and returns its JSON output.
 fn ctl(args: &[&str]) -> Value {
@@ -130,7 +130,7 @@ fn a_rule_in_the_configuration_makes_backups_and_keeps_the_newest() {
     cluster.configure("1s", 1);
     cluster.start();
     let store = url(&cluster.var().join("store"));
-    let listed = crate::support::wait_for("a backup by the rule", || {
+    let listed = wait_for("a backup by the rule", || {
         let listed = ctl(&["snapshot", "list", "--store", &store]);
         listed.get(0).is_some().then_some(listed)
     });
@@ -164,4 +164,85 @@ fn a_store_without_its_log_is_restored_and_backed_up_only_with_a_report() {
     let done = tako(&["ctl", "backup", "verify", "down", "--store", &store]);
     assert_eq!(done.status.code(), Some(7), "{done:?}");
     ctl(&["backup", "verify", "stepped", "--store", &store]);
+}
+
+/// Returns a stopped cluster whose backup `logged` has writes from the log, and the name of their copy.
+fn with_a_logged_backup() -> (Cluster, String) {
+    let mut cluster = Cluster::started(1);
+    let store = url(&cluster.var().join("store"));
+    must_put(cluster.proxy, "key", "old");
+    ctl(&["backup", "create", "logged", "--store", &store]);
+    wait_for("a backup with writes from the log", || {
+        must_put(cluster.proxy, "key", "new");
+        ctl(&["backup", "delete", "logged", "--store", &store]);
+        let made = ctl(&["backup", "create", "logged", "--store-only", "--store", &store]);
+        made["with_log"][0].as_u64()
+    });
+    assert!(cluster.stop().success());
+    let objects = std::fs::read_dir(cluster.var().join("store/backups/logged")).expect("a folder");
+    let mut names = objects.flatten().map(|it| it.file_name().to_string_lossy().into_owned());
+    (cluster, names.find(|name| name.starts_with("log-")).expect("a copy"))
+}
+
+#[test]
+fn a_missing_or_damaged_log_object_of_a_backup_is_named_and_its_loss_can_be_accepted() {
+    let (cluster, copy) = with_a_logged_backup();
+    let store = url(&cluster.var().join("store"));
+    for name in [copy.as_str(), "log"] {
+        let object = format!("backups/logged/{name}");
+        let path = cluster.var().join("store").join(&object);
+        let bytes = std::fs::read(&path).expect("read");
+        for kept in [None, Some(0), Some(bytes.len() - 1)] {
+            match kept {
+                None => std::fs::remove_file(&path).expect("removed"),
+                Some(kept) => std::fs::write(&path, &bytes[..kept]).expect("truncated"),
+            }
+            let root = tempfile::tempdir().expect("a temp folder");
+            let to = url(root.path());
+            let restore = ["restore", "--backup", "logged", "--store", &store, "--to", &to];
+            for words in [&restore[..], &["backup", "verify", "logged", "--store", &store]] {
+                let done = tako(&[&["ctl"], words].concat());
+                assert_eq!(done.status.code(), Some(7), "{done:?}");
+                assert!(String::from_utf8_lossy(&done.stderr).contains(&object), "{done:?}");
+            }
+            let restored = ctl(&[&restore[..], &["--accept-loss"]].concat());
+            assert!(restored["gaps"].to_string().contains(&object), "{restored}");
+        }
+        std::fs::write(&path, bytes).expect("put back");
+    }
+}
+
+#[test]
+fn the_list_of_backups_shows_the_result_of_the_last_verification() {
+    let (cluster, copy) = with_a_logged_backup();
+    let store = url(&cluster.var().join("store"));
+    let path = cluster.var().join("store/backups/logged").join(copy);
+    let bytes = std::fs::read(&path).expect("read");
+    for is_intact in [true, false, true] {
+        let kept = if is_intact { bytes.len() } else { 1 };
+        std::fs::write(&path, &bytes[..kept]).expect("written");
+        let done = tako(&["ctl", "backup", "verify", "logged", "--store", &store]);
+        assert_eq!(done.status.success(), is_intact, "{done:?}");
+        let listed = ctl(&["backup", "list", "--store", &store]);
+        assert_eq!(listed[0]["verified"], is_intact, "{listed}");
+        assert_eq!(listed[0]["damaged"].as_bool().unwrap_or(false), !is_intact, "{listed}");
+    }
+}
+
+#[test]
+fn the_route_of_backups_has_their_own_times_and_names_a_damaged_document() {
+    let cluster = Cluster::started(1);
+    let store = url(&cluster.var().join("store"));
+    must_put(cluster.proxy, "key", "value");
+    for name in ["first", "second"] {
+        ctl(&["backup", "create", name, "--store", &store]);
+    }
+    let list = || wait_for("the backups", || json(cluster.proxy, "/backups"))["backups"].clone();
+    let (before, path) = (list(), cluster.var().join("store/backups/first/document"));
+    std::fs::write(&path, std::fs::read(&path).expect("read")).expect("copied");
+    assert_eq!(list(), before);
+    std::fs::write(&path, "{").expect("truncated");
+    let after = list();
+    assert_eq!(after[0]["name"], "second", "{after}");
+    assert!(after[1]["error"].is_string(), "{after}");
 }

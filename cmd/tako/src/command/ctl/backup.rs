@@ -186,13 +186,17 @@ async fn list(args: BackupArgs) -> Result<ExitCode, Failure> {
         Output::Text if all.is_empty() => println!("no backups"),
         Output::Text => {
             println!("{:<32} {:<17} {:>10}  VERIFIED", "NAME", "MADE", "PARTITIONS");
-            for Listed { name, backup, verified } in &all {
+            for Listed { name, backup, verified, damaged } in &all {
                 match backup {
                     Ok(backup) => println!(
                         "{name:<32} {:<17} {:>10}  {}",
                         utc(backup.created_micros),
                         backup.partitions.len(),
-                        if *verified { "yes" } else { "no" }
+                        match (*verified, *damaged) {
+                            (true, _) => "yes",
+                            (false, true) => "no (damaged)",
+                            (false, false) => "no",
+                        }
                     ),
                     Err(error) => println!("{name:<32} {error}"),
                 }
@@ -333,13 +337,14 @@ pub(super) fn gaps_json(gaps: &BTreeMap<PartitionId, String>) -> Value {
     gaps.iter().map(|(partition, what)| json!({ "partition": partition.0, "what": what })).collect()
 }
 
-fn listed(Listed { name, backup, verified }: &Listed) -> Value {
+fn listed(Listed { name, backup, verified, damaged }: &Listed) -> Value {
     match backup {
         Ok(backup) => json!({
             "name": name.as_str(),
             "made": utc(backup.created_micros),
             "partitions": backup.partitions.len(),
             "verified": verified,
+            "damaged": damaged,
         }),
         Err(error) => json!({ "name": name.as_str(), "error": error.to_string() }),
     }

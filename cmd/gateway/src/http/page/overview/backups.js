@@ -13,16 +13,21 @@ const SHOWN_MAX = 5;
 export const backupsList = (leaving) =>
   region(leaving, async (signal) => draw(await json('/backups', { signal }))).element;
 
-function draw({ backups, rules }) {
+function draw({ backups: all, rules }) {
+  const backups = all.filter((it) => !it.error);
+  const damaged = all.filter((it) => it.error).map((it) => it.name);
+  const damage = damaged.length > 0 && notice('warn', `These backups are damaged: ${damaged.join(', ')}.`);
   const schedule = rules.map((rule) => `every ${seconds(rule.every_seconds)}, keeping ${rule.keep}`).join('; ');
   const plan = schedule ? `Schedule: ${schedule}.` : 'None are scheduled; the setting backups does that.';
   if (!backups.length) {
-    return stack(el('p', {}, 'There is no backup yet. To make one:'), code('tako ctl backup create NAME'), quiet(plan));
+    const advice = `There is no ${damage ? 'other backup' : 'backup yet'}. To make one:`;
+    return stack(damage, el('p', {}, advice), code('tako ctl backup create NAME'), quiet(plan));
   }
   const age = (Date.now() - Date.parse(backups[0].time)) / 1000;
   const isLate = rules.some((rule) => 2 * rule.every_seconds + 60 < age);
   const rows = backups.slice(0, SHOWN_MAX).map(({ name, time }) => [name, moment(time), ago(Date.parse(time))]);
   return stack(
+    damage,
     isLate && notice('warn', 'A scheduled backup is overdue. Check the coordinator with tako ctl status.'),
     table(
       'Newest backups',
@@ -33,6 +38,6 @@ function draw({ backups, rules }) {
       ],
       rows,
     ),
-    quiet(`${plural(backups.length, 'backup')} in all. ${plan}`),
+    quiet(`${plural(all.length, 'backup')} in all. ${plan}`),
   );
 }
