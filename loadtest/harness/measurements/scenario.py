@@ -27,7 +27,7 @@ TINY = [
     "steady --stretch 0.02 --rate 100 --keys 100",
     "ycsb --stretch 0.02 --keys 100",
     "node-loss --stretch 0.3 --rate 50 --keys 100",
-    "migration --stretch 0.5 --rate 50 --keys 100",
+    "migration --rate 50 --keys 100",
     "healing --stretch 0.3 --rate 50 --keys 100",
     "neighbours --stretch 0.4 --rate 20 --keys 100",
     "store-outage --stretch 0.05 --rate 50 --keys 100",
