@@ -36,7 +36,7 @@ type verdict struct {
 	Values   int             `json:"values"`
 	Rows     int             `json:"rows"`
 	Outcomes map[outcome]int `json:"outcomes"`
-	// Values that show the first case of "Not guaranteed" in docs/reference/reliability.md.
+	// Values that show "Two unknown outcomes in a row" in docs/reference/reliability.md.
 	KnownGaps int `json:"known_gaps"`
 	// Registers that lack their only write, although it was acknowledged. They are also in Wrong.
 	LostWrites int      `json:"lost_writes"`
