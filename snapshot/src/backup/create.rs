@@ -63,7 +63,7 @@ pub struct Listed {
     pub backup: Result<Backup, BackupError>,
     /// True if an earlier verification stored its counts, and no damage is known.
     pub verified: bool,
-    /// True if the last verification found damage, or if the backup has a gap.
+    /// True if the last verification found damage, if its counts are damaged, or if the backup has a gap.
     pub damaged: bool,
 }
 
@@ -196,11 +196,22 @@ impl Backups {
                 Err(error) if error.kind().retry() => return Err(error),
                 other => other,
             };
+            let counts = match &backup {
+                Ok(backup) if objects.contains(&format!("{name}/{COUNTS}")) => {
+                    self.counts(backup).await
+                }
+                _ => Ok(None),
+            };
+            let (has_counts, has_bad_counts) = match counts {
+                Ok(counts) => (counts.is_some(), false),
+                Err(BackupError::Invalid(_)) => (false, true),
+                Err(error) => return Err(error),
+            };
             let damaged = backup.as_ref().is_ok_and(|backup| {
                 let marker = format!("{name}/{}", damage_marker(backup));
-                objects.contains(&marker) || !backup.logged.gaps.is_empty()
+                has_bad_counts || objects.contains(&marker) || !backup.logged.gaps.is_empty()
             });
-            let verified = !damaged && objects.contains(&format!("{name}/{COUNTS}"));
+            let verified = has_counts && !damaged;
             all.push(Listed { name, backup, verified, damaged });
         }
         Ok(all)

@@ -185,6 +185,18 @@ async fn backups_are_listed_shown_and_named_once() {
 }
 
 #[tokio::test]
+async fn a_backup_with_damaged_counts_is_listed_as_damaged() {
+    let world = World::memory();
+    world.named().await;
+    let backups = world.backups().await;
+    verified(&backups, &create(&backups, "b").await).await;
+    let counts = world.store.path("backups/b/counts");
+    world.store.object_store().put(&counts, "{".into()).await.expect("written");
+    let listed = backups.list().await.expect("a list");
+    assert_eq!((listed[0].verified, listed[0].damaged), (false, true));
+}
+
+#[tokio::test]
 async fn a_flipped_bit_in_a_table_is_found_with_its_partition_and_the_others_are_read() {
     for world in World::all() {
         world.named().await;
