@@ -27,8 +27,9 @@ ADDRESS_FAMILIES = 46
 
 #: Directives of [Service] that take nothing from the process, or that the caller reads.
 WITHOUT_LIMIT = {
-    "EnvironmentFile", "ExecReload", "ExecStart", "Group", "KillSignal", "LimitNOFILE", "OOMScoreAdjust",
-    "Restart", "RestartPreventExitStatus", "RestartSec", "StateDirectoryMode", "TimeoutStopSec",
+    "EnvironmentFile", "ExecReload", "ExecStart", "Group", "KillMode", "KillSignal", "LimitNOFILE",
+    "OOMScoreAdjust", "Restart", "RestartPreventExitStatus", "RestartSec", "StateDirectoryMode",
+    "TimeoutStopSec",
 }  # fmt: skip
 #: Every child has these limits: another user than root, no capabilities, no new privileges.
 ALWAYS = {"AmbientCapabilities", "CapabilityBoundingSet", "NoNewPrivileges", "User"}

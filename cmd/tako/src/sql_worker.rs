@@ -47,7 +47,7 @@ fn run() -> io::Result<()> {
     serve(stream)
 }
 
-/// systemd signals all processes of a unit, but a node that stops still needs this one for its open transactions. It
+/// systemd may signal all processes of a unit, but a node that stops still needs this one for its open transactions. It
 /// ends when the node closes its connection.
 #[allow(unsafe_code, reason = "the standard library cannot ignore a signal")]
 fn ignore_stop_signals() {
