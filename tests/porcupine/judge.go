@@ -38,6 +38,8 @@ type verdict struct {
 	Outcomes map[outcome]int `json:"outcomes"`
 	// Values that show "Two unknown outcomes in a row" in docs/reference/reliability.md.
 	KnownGaps int `json:"known_gaps"`
+	// Values that show "A plain write can take effect twice" on the same page.
+	RepeatedWrites int `json:"repeated_writes"`
 	// Registers that lack their only write, although it was acknowledged. They are also in Wrong.
 	LostWrites int      `json:"lost_writes"`
 	Wrong      []string `json:"wrong"`
@@ -86,6 +88,20 @@ func withKnownGap(operations []operation) []operation {
 	return relaxed
 }
 
+// A plain write of a value may take effect twice before its answer, if another write ran beside it.
+// Reports whether a single such write explains the operations.
+func hasRepeatedWrite(operations []operation) bool {
+	relaxed := withKnownGap(operations)
+	return slices.ContainsFunc(operations, func(op operation) bool {
+		isRival := func(other operation) bool {
+			writes := other.Kind != read && other.Outcome != mismatch
+			return writes && other != op && other.Began < op.Ended && op.Began < other.Ended
+		}
+		return op.Kind == write && !op.isRow() && slices.ContainsFunc(operations, isRival) &&
+			check(append(slices.Clone(relaxed), op)) == porcupine.Ok
+	})
+}
+
 func isLostWrite(operations []operation) bool {
 	first, last := operations[0], operations[len(operations)-1]
 	return len(operations) == 2 && first.Kind == write && first.Outcome == done && last.Kind == read && last.Number == 0
@@ -112,6 +128,8 @@ func judge(history []operation) verdict {
 			found.Wrong = append(found.Wrong, fmt.Sprintf("Porcupine could not judge %s within %s", name, searchMax))
 		case check(withKnownGap(operations)) == porcupine.Ok:
 			found.KnownGaps++
+		case hasRepeatedWrite(operations):
+			found.RepeatedWrites++
 		case isLostWrite(operations):
 			found.LostWrites++
 			found.Wrong = append(found.Wrong, fmt.Sprintf("%s has lost its write", name))

@@ -46,6 +46,28 @@ func TestOnlyPossibleHistoriesPass(t *testing.T) {
 	}
 }
 
+func TestOnlyAPlainWriteOfAValueMayRepeatAndOnlyBeforeItsAnswer(t *testing.T) {
+	// The first write is read, replaced from 20 to 25, and read again from 40 on.
+	comesBack := func(database string, first operation, answered int64) []operation {
+		history := inTurn(database, first, saw(1), wrote(2, done), saw(2), saw(1))
+		history[0].Ended = answered
+		return history
+	}
+	for name, it := range map[string]struct {
+		history         []operation
+		wrong, repeated int
+	}{
+		"before its answer": {comesBack("", wrote(1, done), 38), 0, 1},
+		"after its answer":  {comesBack("", wrote(1, done), 28), 1, 0},
+		"conditional":       {comesBack("", set(0, 1, done), 38), 1, 0},
+		"SQL":               {comesBack("d", wrote(1, done), 38), 1, 0},
+	} {
+		if found := judge(it.history); len(found.Wrong) != it.wrong || found.RepeatedWrites != it.repeated {
+			t.Errorf("%s: %+v", name, found)
+		}
+	}
+}
+
 func TestAHistoryNeedsRoomForBothPlantedFaults(t *testing.T) {
 	values := inTurn("", wrote(1, done), wrote(2, done), saw(2))
 	rows := inTurn("d", wrote(3, done), set(3, 4, done), saw(4))

@@ -20,6 +20,7 @@ class Verdict:
     rows: int
     outcomes: dict[str, int]
     known_gaps: int
+    repeated_writes: int
     lost_writes: int
     wrong: list[str]
 
@@ -64,6 +65,7 @@ class History:
         verdict = Verdict(**json.loads(judged.stdout))
         say(f"Porcupine has judged {verdict.values} operations on values and {verdict.rows} on rows")
         say(
-            f"outcomes: {verdict.outcomes}; known gaps: {verdict.known_gaps}; lost writes: {verdict.lost_writes}"
+            f"outcomes: {verdict.outcomes}; known gaps: {verdict.known_gaps}; "
+            f"repeated writes: {verdict.repeated_writes}; lost writes: {verdict.lost_writes}"
         )
         return verdict
