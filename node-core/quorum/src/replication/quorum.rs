@@ -24,6 +24,11 @@ pub(crate) struct SetNeed<'a> {
 }
 
 impl SetNeed<'_> {
+    /// True if the write needs more than half of the set.
+    pub(crate) fn is_majority(&self) -> bool {
+        self.members.len() < 2 * self.w
+    }
+
     /// Number of acknowledgements that must come from voting replicas: N−W+1. Then one of them knows of any
     /// complete write. That write may have asked for fewer replicas than this one, so the smaller W counts.
     /// With W = 1 that would be more than W. In that case a recovering node asks all others instead.

@@ -24,6 +24,7 @@ mod fake;
 mod list;
 mod migration;
 mod schedules;
+mod second_version;
 
 /// A serving process without a replica of its own, over fake replicas of every key.
 pub(super) struct Fakes {
@@ -110,7 +111,7 @@ fn superseded(version: Version) -> Option<Result<Response, RpcError>> {
 
 /// A replica that has always just taken something newer.
 fn overtakes(request: &Request) -> Option<Result<Response, RpcError>> {
-    let Request::Put { record, .. } = request else { return None };
+    let Request::Put { record, .. } = request else { return votes(request, u64::MAX / 2) };
     let version = record.version();
     superseded(Version { micros: version.micros + 1, ..version })
 }

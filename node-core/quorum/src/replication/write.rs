@@ -20,7 +20,8 @@
 //!    was not complete when this write began. So the two are concurrent, and this write may be
 //!    ordered just before the other one. It is then acknowledged as if it had been stored and
 //!    overwritten, but only if W replicas durably hold it or something newer. The newer record need
-//!    not be at W of them, but no read of R replicas finds anything older than this write.
+//!    not be at W of them, but no read of R replicas finds anything older than this write. First,
+//!    `changed.rs` checks that reads do not find a conditional write that missed this one.
 //!
 //! The alternative is to send again until W replicas take this very version. There, a writer far
 //! from the replicas would lose to nearer ones for ever.
@@ -37,7 +38,7 @@
 //! - A conditional write changed the key. `changed.rs` finds out whether it saw this write.
 //! - None of these. Then the write gets its second version, although the example remains possible:
 //!   the read and the write of `b` may both happen between two replicas' answers. To refuse here
-//!   would mean to refuse every writer whose clock is behind.
+//!   would mean to refuse every writer whose clock is behind (docs/decisions/0056-one-round-writes.md).
 
 use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 
@@ -148,6 +149,8 @@ struct Course {
     seen: Option<AckCount>,
     /// Times that it was sent again above a promise.
     promised: usize,
+    /// True once a newer record has made it take another version.
+    has_second_version: bool,
 }
 
 /// Result of a write-back.
@@ -232,7 +235,15 @@ impl QuorumClient {
                 self.metrics.lowered.fetch_add(1, Ordering::Relaxed);
             }
             let record = write.record(version);
-            match self.send_until_votes_count(&context, &record, w.into(), (source, newer)).await {
+            let mut outcome =
+                self.send_until_votes_count(&context, &record, w.into(), (source, newer)).await;
+            if course.has_second_version
+                && let WriteOutcome::Superseded(newest) = outcome
+            {
+                let sent = Sent { write, version, newest };
+                outcome = Box::pin(self.check_winner(sent, &context, w.into())).await;
+            }
+            match outcome {
                 WriteOutcome::Done => return Ok(Written { version, won: true }),
                 WriteOutcome::Superseded(winner) if newer == OnNewer::Settles => {
                     return Ok(Written { version: winner, won: false });
@@ -277,6 +288,7 @@ impl QuorumClient {
                 }
                 WriteOutcome::Superseded(winner) => {
                     (course.version, course.newer) = (self.above(winner).await?, OnNewer::Settles);
+                    course.has_second_version = true;
                 }
             }
         }
@@ -309,7 +321,7 @@ impl QuorumClient {
             None => (VersionSource::Own, OnNewer::Refuses),
         };
         let seen = sent.map(|_| AckCount { got: 0, need: 1 });
-        Ok(Course { version, source, newer, seen, promised: 0 })
+        Ok(Course { version, source, newer, seen, promised: 0, has_second_version: false })
     }
 
     /// Ends a write that `count` replicas may have shown, and that something newer has overtaken.

@@ -5,14 +5,14 @@ use tako_flatbuf::{Marks, PrepareOutcome};
 
 use super::*;
 
-const OLD: Version = Version { micros: 5, origin: 1 };
+pub(super) const OLD: Version = Version { micros: 5, origin: 1 };
 
 fn promised(version: Version) -> Option<Result<Response, RpcError>> {
     Some(Ok(Response::Put(PutOutcome::Promised { version })))
 }
 
 /// The record of a conditional write that goes back to `root`.
-fn change(version: Version, root: Version) -> Record {
+pub(super) fn change(version: Version, root: Version) -> Record {
     let head = RecordHead { version, kind: Kind::Value, expires_at_micros: 0, flags: 0 };
     Record::encode_changed(&key(), head, Marks::default(), Some(root), None, b"changed")
 }

@@ -13,11 +13,14 @@ use tako_flatbuf::Record;
 use tako_types::{Version, limits::CHANGE_TRIES_MAX};
 use tokio::time::{sleep, timeout_at};
 
-use super::{BARRED_PAUSE, OVERTAKEN, RetryPolicy, Write, Written, WrittenBack};
+use super::{
+    BARRED_PAUSE, OVERTAKEN, RetryPolicy, Write, Written, WrittenBack,
+    count::{AckCount, MaybeStored, TooFew, WriteOutcome},
+};
 use crate::replication::{
     QuorumClient, RequestError,
     change::{AcceptOutcome, MajorityRecord, PAUSE_MIN, PromiseRound, give_way},
-    request_context::{Halt, RequestContext},
+    request_context::{Halt, Level, RequestContext},
 };
 
 /// The write as it was sent when it met the conditional one.
@@ -29,6 +32,35 @@ pub(super) struct Sent<'a> {
 }
 
 impl QuorumClient {
+    /// Checks that a write may count as overwritten by the newer record that it met.
+    ///
+    /// It may not if reads find a conditional write that missed it. The replicas' answers need not show that one:
+    /// an unfinished plain write can hide it, and a replica recognises it only while the record is in memory.
+    pub(super) async fn check_winner(
+        &self,
+        Sent { write, version, newest }: Sent<'_>,
+        context: &RequestContext,
+        level: Level,
+    ) -> WriteOutcome {
+        let (set, also) = context.needs(level);
+        // Conditional writes may miss a write to fewer replicas, which must not depend on a majority.
+        if !set.is_majority() || also.is_some_and(|also| !also.is_majority()) {
+            return WriteOutcome::Superseded(newest);
+        }
+        match self.get_settled(&write.key, context.until).await {
+            Ok(Some(found)) if found.root().is_some_and(|root| root < version) => {
+                WriteOutcome::Changed(found.version())
+            }
+            Ok(_) => WriteOutcome::Superseded(newest),
+            Err(error) => {
+                let count = AckCount { got: 0, need: set.w };
+                let reason = format!("a newer record of the key cannot be read: {error}");
+                let stored = MaybeStored::Some(count);
+                WriteOutcome::TooFew(TooFew { count, reason, busy: false, stored })
+            }
+        }
+    }
+
     /// Makes the write exactly once. If a conditional write was based on it, it is done already.
     pub(super) async fn put_beside_changes(
         &self,

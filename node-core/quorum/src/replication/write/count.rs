@@ -137,9 +137,9 @@ impl<'a> Count<'a> {
         (source, newer): (VersionSource, OnNewer),
         known: &[(NodeId, Incarnation)],
     ) -> Self {
-        let is_majority = |set: &SetNeed<'_>| set.members.len() < 2 * set.w;
-        let minds_changes =
-            source == VersionSource::Own && is_majority(&set) && also.iter().all(is_majority);
+        let minds_changes = source == VersionSource::Own
+            && set.is_majority()
+            && also.iter().all(SetNeed::is_majority);
         let mut tally = Tally::new(set, also, newer);
         tally.learn(known);
         let (winner, promised, changed, last_error) = (None, None, None, None);
