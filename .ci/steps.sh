@@ -249,7 +249,8 @@ step_porcupine() {
     program=$(tests/porcupine/build)
     (cd tests/porcupine && [[ -z $(gofmt -l . | tee /dev/stderr) ]] && go vet && go test)
     python_tool moto moto_server 'moto[server]==5.2.5'
-    cargo test --workspace --no-run
+    # It also builds tako-chaos. The step `build` makes the same.
+    cargo test --workspace --no-run --test '*'
     for seed in 1 2 3; do
         timeout --verbose 20m target/debug/tako-chaos --seed "$seed" --minutes 2 --porcupine "$program"
     done
