@@ -88,9 +88,10 @@ class MovingCluster:
         return self.processes[name]
 
     def start_node(self, node: Node, place: Path) -> Process:
-        return self.start(
-            "node", node.id, place, "--coordinator", self.coordinator, "--store", f"file://{self.store}"
-        )
+        # Without --memory, each node would size its caches for the whole machine.
+        memory_mib = system.machine_memory_mib() // (len(self.old) + len(self.new))
+        options = ["--store", f"file://{self.store}", "--memory", f"{memory_mib}MiB"]
+        return self.start("node", node.id, place, "--coordinator", self.coordinator, *options)
 
     def received_kib(self, nodes: Sequence[Node]) -> int:
         """All of it is RPC, because the store is a folder."""
