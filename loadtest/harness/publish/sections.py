@@ -166,24 +166,24 @@ SECTIONS = [
     ),
     Section(
         "many-keys",
-        15,
+        20,
         partial(of_values.listings, "many-keys"),
         {"listings --keys 10000000 --seconds 2": f"{ONCE} --keys 200"},
         ["wrk"],
     ),
     Section(
-        "large-move", 20, partial(of_faults.move, "large-move"), {f"moving 10240 {MOVE}": SMALL_MOVE}, ["ss"]
+        "large-move", 10, partial(of_faults.move, "large-move"), {f"moving 10240 {MOVE}": SMALL_MOVE}, ["ss"]
     ),
     Section(
         "large",
-        25,
+        12,
         partial(of_sql.large, "large"),
         {"large --row-bytes 1900 --random-bytes 400 --no-copies": FEW_ROWS},
         ["minio"],
     ),
     Section(
         "large-copies",
-        25,
+        10,
         partial(of_sql.large, "large-copies"),
         {"large --row-bytes 32000 --random-bytes 1000 --requests 300": f"{FEW_ROWS} --row-bytes 3200"},
         ["minio"],
