@@ -1,6 +1,8 @@
 //! Plain writes that meet a conditional write of their key. They happen once, whether that one saw
 //! them or not.
 
+use std::sync::OnceLock;
+
 use tako_flatbuf::{Marks, PrepareOutcome};
 
 use super::*;
@@ -15,6 +17,29 @@ fn promised(version: Version) -> Option<Result<Response, RpcError>> {
 pub(super) fn change(version: Version, root: Version) -> Record {
     let head = RecordHead { version, kind: Kind::Value, expires_at_micros: 0, flags: 0 };
     Record::encode_changed(&key(), head, Marks::default(), Some(root), None, b"changed")
+}
+
+/// The answer of a replica that holds this record, and takes part in any conditional write.
+pub(super) fn show(request: &Request, held: Record) -> Option<Response> {
+    let answers = vec![StatAnswer { version: Some(held.version()), crc: held.crc() }];
+    let (record, step, covered, voting) = (Some(held), StepNumber(0), false, true);
+    let (incarnation, known) = (Incarnation(1), Vec::new());
+    Some(match request {
+        Request::Get { .. } => Response::Get { record, step, covered, voting },
+        Request::Stat { .. } => Response::Stat { answers, step, voting },
+        Request::Prepare { .. } => Response::Prepare(PrepareOutcome::Promised {
+            incarnation,
+            known,
+            record,
+            step,
+            covered,
+            voting,
+        }),
+        Request::Accept { .. } => {
+            Response::Accept(PutOutcome::Accepted { incarnation, voting, known })
+        }
+        _ => return None,
+    })
 }
 
 /// Requests that the replicas received. The first replica took a plain write. The others refused
@@ -105,6 +130,34 @@ async fn a_write_that_a_change_missed_is_made_above_it() {
         let accepted = seen.accepted.lock().expect("no panic");
         assert_eq!(*accepted, [(ballot, written.version); 3]);
     }
+}
+
+/// The first Prepare misses an unfinished conditional write that saw the plain one. The answers to its Accept
+/// are lost, and the next Prepare finds the conditional write.
+#[tokio::test(start_paused = true)]
+async fn a_write_is_not_acknowledged_below_a_version_of_its_own() {
+    let fakes = fakes(3).await;
+    let ballot = Version { micros: fakes.serving.clock().now_micros() + 1_000_000, origin: 9 };
+    let (first, in_doubt) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
+    for (n, replica) in fakes.replicas.iter().enumerate() {
+        let (first, in_doubt) = (first.clone(), in_doubt.clone());
+        replica.answers(move |request| match request {
+            Request::Put { record, .. } => {
+                first.get_or_init(|| record.clone());
+                if n == 0 { accepted() } else { promised(ballot) }
+            }
+            Request::Accept { record, .. }
+                if record.version() == *in_doubt.get_or_init(|| record.version()) =>
+            {
+                Some(Err(RpcError::unavailable("the connection broke")))
+            }
+            _ if in_doubt.get().is_none() => show(request, first.get()?.clone()).map(Ok),
+            _ => show(request, change(ballot, first.get()?.version())).map(Ok),
+        });
+    }
+    let written = fakes.serving.put(&write(), LONG).await.expect("all are there");
+    let in_doubt = *in_doubt.get().expect("an Accept was sent");
+    assert!(in_doubt < written.version, "{in_doubt:?} could still replace {written:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,9 +1,7 @@
 //! Plain writes whose second version meets a newer record too. A conditional write may have missed them.
 
-use tako_flatbuf::PrepareOutcome;
-
 use super::{
-    changed::{OLD, change},
+    changed::{OLD, change, show},
     *,
 };
 
@@ -25,29 +23,6 @@ async fn under_a_change(count: usize, root_of: fn(Version) -> Version) -> (Fakes
         });
     }
     (fakes, ballot)
-}
-
-/// The answer of a replica that holds this record, and takes part in any conditional write.
-fn show(request: &Request, held: Record) -> Option<Response> {
-    let answers = vec![StatAnswer { version: Some(held.version()), crc: held.crc() }];
-    let (record, step, covered, voting) = (Some(held), StepNumber(0), false, true);
-    let (incarnation, known) = (Incarnation(1), Vec::new());
-    Some(match request {
-        Request::Get { .. } => Response::Get { record, step, covered, voting },
-        Request::Stat { .. } => Response::Stat { answers, step, voting },
-        Request::Prepare { .. } => Response::Prepare(PrepareOutcome::Promised {
-            incarnation,
-            known,
-            record,
-            step,
-            covered,
-            voting,
-        }),
-        Request::Accept { .. } => {
-            Response::Accept(PutOutcome::Accepted { incarnation, voting, known })
-        }
-        _ => return None,
-    })
 }
 
 #[tokio::test(start_paused = true)]

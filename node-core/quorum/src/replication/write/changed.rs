@@ -61,7 +61,7 @@ impl QuorumClient {
         }
     }
 
-    /// Makes the write exactly once. If a conditional write was based on it, it is done already.
+    /// Finishes the write. If a conditional write was based on it, it is done already.
     pub(super) async fn put_beside_changes(
         &self,
         sent: Sent<'_>,
@@ -101,7 +101,10 @@ impl QuorumClient {
                 Ok(PromiseRound::Promised(held)) => {
                     below = below.max(held.version());
                     let root = held.record.as_ref().and_then(Record::root);
-                    if root.is_some_and(|root| own.contains(&root)) {
+                    // A silent replica may hold this write above that record. Unless the write is made again,
+                    // that copy could take effect after the acknowledgement.
+                    let is_above_own = own.iter().all(|it| *it < held.version());
+                    if is_above_own && root.is_some_and(|root| own.contains(&root)) {
                         if let Some(record) = &held.record
                             && self.stays(&held, write, &context).await
                         {
