@@ -109,6 +109,14 @@ impl Server {
         }
     }
 
+    /// The time of the server's clock. Release 0.2.0 does not tell it, and a balancer may refuse the question.
+    pub(crate) fn clock_micros(&self) -> Option<u64> {
+        let mut answer = self.request(Method::GET, "/healthz").send().ok()?;
+        // The connection can be used again only after the body.
+        answer.bytes().ok()?;
+        answer.header("x-timestamp")?.parse().ok()
+    }
+
     /// True if the cluster says that it keeps no history of values. It tells only tokens with the scope `monitor`, and
     /// release 0.2.0 tells nobody.
     pub(crate) fn lacks_history(&self) -> bool {

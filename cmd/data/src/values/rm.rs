@@ -13,7 +13,7 @@ use crate::{
     error::{DataError, Result},
     listing::{Listing, VALUES},
     output::{Format, List},
-    server::{Answer, CommonArgs, Method, Server},
+    server::{CommonArgs, Method, Server},
     terminal::{GuardArgs, Progress, confirm, note},
     text::{counted, escaped, exact_time, quoted, shown, size},
 };
@@ -59,6 +59,13 @@ struct Tally {
     undo: Vec<String>,
     /// True if the cluster is known to keep no history, so that no command can undo a deletion.
     lacks_history: bool,
+}
+
+/// The outcome of one deletion.
+struct Deletion {
+    is_superseded: bool,
+    /// A time just before it, to which an undo goes back.
+    before_micros: u64,
 }
 
 impl RmArgs {
@@ -129,10 +136,10 @@ impl RmArgs {
             return Ok(());
         }
         let sent = delete_once(server, key, self.if_match.as_deref());
-        let answer = sent.map_err(|it| it.if_status(412, "it has another version, so it stays"))?;
-        let (_, micros) = answer.version()?;
-        if tally.count(answer.is_superseded()) && !tally.lacks_history {
-            tally.undo.extend(self.undo("key", key, micros));
+        let deletion =
+            sent.map_err(|it| it.if_status(412, "it has another version, so it stays"))?;
+        if tally.count(deletion.is_superseded) && !tally.lacks_history {
+            tally.undo.extend(self.undo("key", key, deletion.before_micros));
         }
         Ok(())
     }
@@ -152,10 +159,9 @@ impl RmArgs {
                 && let Some(((first, _), others)) = rest.split_first()
             {
                 // One deletion goes first and is not repeated, so that its time is before that of all others.
-                let answer = delete_once(server, first, None)?;
-                let micros = answer.version()?.1;
-                if tally.count(answer.is_superseded()) && !tally.lacks_history {
-                    tally.undo.extend(self.undo("prefix", prefix, micros));
+                let deletion = delete_once(server, first, None)?;
+                if tally.count(deletion.is_superseded) && !tally.lacks_history {
+                    tally.undo.extend(self.undo("prefix", prefix, deletion.before_micros));
                 }
                 rest = others;
             }
@@ -172,11 +178,11 @@ impl RmArgs {
         Ok(())
     }
 
-    /// The command that undoes a deletion of this time. It is shown at once, because the user may interrupt the
+    /// The command that goes back to this time. It is shown at once, because the user may interrupt the
     /// rest. `None` for a key that `revert` cannot name.
     fn undo(&self, option: &str, subject: &[u8], micros: u64) -> Option<String> {
         let subject = quoted(std::str::from_utf8(subject).ok()?);
-        let (at, server) = (exact_time(micros.saturating_sub(1)), self.common.repeated());
+        let (at, server) = (exact_time(micros), self.common.repeated());
         let command = format!("tako ctl revert --at {at} --{option}={subject}{server}");
         if self.common.format == Format::Text {
             note(format!("to undo this: {command}"));
@@ -221,14 +227,18 @@ impl Tally {
 }
 
 /// Deletes a value. Only a request above the token's rate is repeated, because it has surely changed nothing.
-fn delete_once<'a>(server: &'a Server, key: &[u8], version: Option<&str>) -> Result<Answer<'a>> {
+fn delete_once(server: &Server, key: &[u8], version: Option<&str>) -> Result<Deletion> {
     let path = path_of(key);
-    server.retrying(|| {
+    // The deletion's timestamp can be ahead of the clock, as after a crash. The history then has it before that time.
+    let clock_micros = server.clock_micros().unwrap_or(u64::MAX);
+    let answer = server.retrying(|| {
         match server.request(Method::DELETE, &path).if_match(version).send_once() {
             Err(error) if error.status == Some(429) => Err(error),
             sent => Ok(sent),
         }
-    })?
+    })??;
+    let before_micros = answer.version()?.1.saturating_sub(1).min(clock_micros);
+    Ok(Deletion { is_superseded: answer.is_superseded(), before_micros })
 }
 
 /// False if the key has no value. A token that only writes cannot know.

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use super::User;
-use crate::support::{Cluster, Process, free_port, must_get, wait_for};
+use crate::support::{Cluster, Process, free_port, http_with, must_get, wait_for};
 
 #[test]
 fn values_are_written_read_listed_and_watched() {
@@ -72,6 +72,22 @@ fn a_deletion_asks_at_a_terminal_and_its_hint_undoes_it() {
     user.undo(&notes);
     assert_eq!(user.json("tako rm --prefix a/")["deleted"], 2);
     assert_eq!(user.must("tako ls"), "b\n");
+}
+
+#[test]
+fn the_hint_undoes_a_deletion_whose_timestamp_is_ahead_of_the_clock() {
+    let cluster = Cluster::started(1);
+    let user = User::of(&cluster);
+    for selection in ["a", "--prefix a"] {
+        let micros = user.json("tako put b x")["timestamp"].as_u64().expect("a time");
+        let ahead = format!("X-Timestamp: {}\r\n", micros + 8_000_000);
+        http_with("PUT", cluster.proxy, "/values/a", &ahead, b"good").expect("written");
+        user.must("tako ctl backup create with; tako ctl backup delete with");
+        let [_, notes] = user.run(&format!("tako rm {selection}"), 0);
+        assert_eq!(must_get(cluster.proxy, "a"), None);
+        user.undo(&notes);
+        assert_eq!(must_get(cluster.proxy, "a").as_deref(), Some("good"));
+    }
 }
 
 #[test]

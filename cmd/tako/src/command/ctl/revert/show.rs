@@ -140,7 +140,12 @@ impl<'a> Shown<'a> {
     pub(super) fn report(&self, report: &Report) -> Result<(), Failure> {
         let (at, reached) = (format_time(report.at_micros), format_time(report.reached_micros));
         for (selection, counts, kind, more) in [
-            (&self.order.values, report.values, "key", ""),
+            (
+                &self.order.values,
+                report.values,
+                "key",
+                ". The history may lack a value that existed only for seconds",
+            ),
             (
                 &self.order.segments,
                 report.segments,
