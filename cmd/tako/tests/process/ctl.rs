@@ -247,7 +247,7 @@ fn a_node_comes_back_on_another_machine_with_an_empty_folder() {
     fs::remove_dir_all(cluster.var().join("data/n3")).expect("it was there");
     let place = format!("127.0.0.1:{}:{}", free_port(), free_port());
     let said = cluster.must_order(&["ctl", "replace", "--no-wait", "n3", &place]);
-    assert!(said.contains("n3 is at"), "{said}");
+    assert!(said.contains("n3 is at") && !said.contains("still runs"), "{said}");
     cluster.start_by_hand("node", "n3");
     let said = cluster.must_order(&["ctl", "replace", "n3", &place]);
     assert!(said.contains("Done: n3 serves at"), "{said}");
@@ -264,6 +264,16 @@ fn a_node_comes_back_on_another_machine_with_an_empty_folder() {
     cluster.kill("n1");
     assert_eq!(must_get(cluster.proxy, "before").as_deref(), Some("value"));
     must_put(cluster.proxy, "after", "value");
+}
+
+#[test]
+fn the_replacement_of_a_running_node_warns_and_its_hint_undoes_it() {
+    let cluster = started();
+    let place = format!("127.0.0.1:{}:{}", free_port(), free_port());
+    let said = cluster.must_order(&["ctl", "replace", "--no-wait", "n2", &place]);
+    let (_, hint) = said.lines().find_map(|it| it.split_once("To undo this: tako ")).expect(&said);
+    let said = cluster.must_order(&hint.split(' ').collect::<Vec<_>>());
+    assert!(said.contains("Done: n2 serves at"), "{said}");
 }
 
 #[test]

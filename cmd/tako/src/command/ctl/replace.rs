@@ -72,8 +72,12 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
         ));
     }
     let config = checked(moved(&in_force.config, &node, &args.place)?)?;
-    let status = coordinators.order(&view, &config).await?;
     let address = rpc_address(&args.place);
+    let warning = running_warning(&coordinators, in_force, &node, &address).await;
+    let status = coordinators.order(&view, &config).await?;
+    if let Some(warning) = warning {
+        eprintln!("warning: {warning}");
+    }
     if !args.no_wait {
         let document = coordinators.view().await?.published;
         if let Some(code) = wait(&coordinators, &node, &address, &document).await? {
@@ -90,6 +94,25 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
         (Output::Text, false) => print(&format!("Done: {node} serves at {address}."))?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The warning for a node that still runs at another address. Its id may be a typo, so this names the way back.
+async fn running_warning(
+    coordinators: &Coordinators,
+    in_force: &Published,
+    id: &NodeId,
+    address: &str,
+) -> Option<String> {
+    let node = in_force.node(id).filter(|node| node.rpc_address().to_string() != address)?;
+    coordinators.nodes().standings(in_force).await.get(id)?;
+    let mut text = format!(
+        "{id} still runs at {}, but the cluster lacks it until it answers at {address}",
+        node.rpc_address()
+    );
+    if let Some(http) = node.http_address() {
+        text += &format!(". To undo this: tako ctl replace {id} {http}:{}", node.rpc_port);
+    }
+    Some(text)
 }
 
 fn word(state: NodeState) -> &'static str {
