@@ -23,6 +23,7 @@
 mod activation;
 mod automatic;
 mod backups;
+mod changed_keys;
 mod cluster;
 mod config_update;
 mod coordinator;

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::{
     CoordinatorError, CoordinatorOptions, Created,
     activation::check_support,
+    changed_keys::changed_keys,
     cluster,
     decide::{Decision, Numbering, decide},
     document::{Document, into_document},
@@ -114,6 +115,10 @@ pub(crate) async fn publish(
             continue;
         }
         files.keep(&document).await?;
+        if let Some(before) = in_force {
+            let changes = changed_keys(&before.published.config, &document.published.config);
+            tracing::info!(epoch = %document.published.epoch, changes, "configuration published");
+        }
         return Ok((document, true));
     }
     let number = in_force.map_or(0, |document| document.published.epoch.number);

@@ -356,7 +356,6 @@ impl Publisher {
             }
         };
         if is_new {
-            tracing::info!(epoch = %document.published.epoch, "configuration published");
             warn(&config);
         }
         self.file = config;

@@ -4,14 +4,12 @@
 //!
 //! Invariant: the copy and the warning come before the folder records the file, so a crash cannot skip them.
 
-use std::collections::BTreeSet;
-
-use serde_json::Value;
 use tako_types::config::{Config, Published};
 
 use crate::{
     CoordinatorError, CoordinatorOptions,
     automatic::rebase::rebase,
+    changed_keys::changed_keys,
     decide::{Decision, Numbering, decide},
     failover::succession,
     files::Files,
@@ -33,7 +31,7 @@ pub(crate) async fn save_and_warn(
     };
     let (true, Ok(wanted)) = (applies, rebase(in_force, file)) else { return Ok(()) };
     let former = succession::goal(in_force);
-    let keys = changed_keys("", &tree(&former), &tree(&wanted)).join(", ");
+    let keys = changed_keys(&former, &wanted);
     if keys.is_empty() {
         return Ok(());
     }
@@ -46,22 +44,4 @@ pub(crate) async fn save_and_warn(
         options.config_path.display()
     );
     Ok(())
-}
-
-fn tree(config: &Config) -> Value {
-    serde_json::from_str(&config.to_canonical_json()).unwrap_or_default()
-}
-
-/// The paths of the keys that differ. Values are left out, because some are secrets.
-fn changed_keys(path: &str, old: &Value, new: &Value) -> Vec<String> {
-    if old == new {
-        return Vec::new();
-    }
-    let (Some(before), Some(after)) = (old.as_object(), new.as_object()) else {
-        return vec![path.trim_start_matches('.').to_owned()];
-    };
-    let keys: BTreeSet<&str> = before.keys().chain(after.keys()).map(String::as_str).collect();
-    keys.into_iter()
-        .flat_map(|key| changed_keys(&format!("{path}.{key}"), &old[key], &new[key]))
-        .collect()
 }

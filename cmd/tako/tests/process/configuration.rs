@@ -121,6 +121,18 @@ fn a_new_coordinator_says_what_its_file_changes_and_saves_the_former_configurati
 }
 
 #[test]
+fn a_coordinator_names_the_keys_that_were_changed_while_it_was_stopped() {
+    let mut cluster = Cluster::started(1);
+    assert!(cluster.stop().success());
+    cluster.configure("2s", 1);
+    cluster.start_by_hand("coordinator", "c1");
+    wait_for("the changed key in the log", || {
+        let log = fs::read_to_string(cluster.var().join("log/c1.log")).ok()?;
+        log.contains(r#"changes="snapshot.interval""#).then_some(())
+    });
+}
+
+#[test]
 fn a_new_coordinator_calls_the_file_from_before_an_attach_older() {
     let mut cluster = crate::migrate::started();
     let outdated = fs::read_to_string(cluster.config()).expect("the file");
