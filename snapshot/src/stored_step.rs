@@ -78,7 +78,7 @@ impl Snapshots {
             let admin = shared.admin(p);
             let mut newest = admin.read_manifest(None).await?;
             while let Some(manifest) = newest.filter(has_step) {
-                if shared.has_tables(p, &manifest, &mut HashMap::new()).await? {
+                if shared.missing_table(p, &manifest, &mut HashMap::new()).await?.is_none() {
                     let meta = shared.newest_meta(p).await?;
                     return Ok(StoredStep::Whole { meta, manifest: ManifestMark::of(&manifest) });
                 }
@@ -111,7 +111,7 @@ impl Snapshots {
             let (admin, mut tables) = (shared.admin(p), HashMap::new());
             for &number in numbers.iter().rev() {
                 let Some(manifest) = admin.read_manifest(Some(number)).await? else { continue };
-                if !shared.has_tables(p, &manifest, &mut tables).await? {
+                if shared.missing_table(p, &manifest, &mut tables).await?.is_some() {
                     continue;
                 }
                 if number < newest {
@@ -130,17 +130,17 @@ impl Snapshots {
 }
 
 impl Shared {
-    fn manifest_path(&self, p: PartitionId, number: u64) -> Path {
+    pub(crate) fn manifest_path(&self, p: PartitionId, number: u64) -> Path {
         self.db_path(p).join("manifest").join(format!("{number:020}.manifest"))
     }
 
-    /// `asked` has the answers of earlier calls.
-    pub(crate) async fn has_tables(
+    /// The first table of a manifest that the store lacks. `asked` has the answers of earlier calls.
+    pub(crate) async fn missing_table(
         &self,
         p: PartitionId,
         manifest: &VersionedManifest,
         asked: &mut HashMap<Path, bool>,
-    ) -> Result<bool, SnapshotError> {
+    ) -> Result<Option<Path>, SnapshotError> {
         let paths = PathResolver::new(self.db_path(p), manifest);
         let tables: Vec<_> =
             manifest.all_sst_views().map(|view| paths.sst_path(&view.sst.id)).collect();
@@ -149,12 +149,12 @@ impl Shared {
                 Some(is_there) => *is_there,
                 None => exists(&self.store, &path).await?,
             };
-            asked.insert(path, is_there);
+            asked.insert(path.clone(), is_there);
             if !is_there {
-                return Ok(false);
+                return Ok(Some(path));
             }
         }
-        Ok(true)
+        Ok(None)
     }
 
     /// Reads the meta row without a checkpoint, because making one is a write.

@@ -14,7 +14,7 @@
 //! Only one process at a time may work on a backup of a given name.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
@@ -29,6 +29,7 @@ use uuid::Uuid;
 use super::{
     AT_ONCE, Backup, BackupError, BackupName, Backups, HeldStep, Logged, Observer, Progress,
     document::{LOG_MARK, VerifiedCounts},
+    files::CHECKSUMS,
     logged::LOGGED,
     verify::{DAMAGED, damage_marker},
 };
@@ -121,7 +122,7 @@ impl Backups {
         };
         // Counts without a document belong to an older backup of that name.
         self.store().delete(&self.object(name, COUNTS)).await?;
-        self.delete_log_and_marker(name, &objects).await?;
+        self.delete_extras(name, &objects).await?;
         let known = known.iter().map(BackupName::checkpoint).collect();
         let mark = NewCheckpoint { name: &name.checkpoint(), lifetime: None, known: Some(&known) };
         let stepped = self.store().stepped().await?;
@@ -133,19 +134,6 @@ impl Backups {
                 return Err(error);
             }
         };
-        let ids = |held: &BTreeMap<PartitionId, HeldStep>| {
-            held.iter().map(|(p, held)| (*p, held.checkpoint.id)).collect::<Vec<_>>()
-        };
-        if let Err(error) =
-            self.accepted_losses(stepped, &partitions).and(self.check_age(created_micros))
-        {
-            self.unmark_all(ids(&partitions)).await;
-            return Err(error);
-        }
-        if let Err(error) = self.check_tables(partitions.clone()).await {
-            self.unmark_all(ids(&partitions)).await;
-            return Err(error);
-        }
         let mut backup = Backup {
             name: name.clone(),
             cluster,
@@ -156,10 +144,16 @@ impl Backups {
             logged: Logged::default(),
             configuration: about.configuration,
         };
-        match self.copy_log(&backup, has_stepped).await {
+        let preparing = async {
+            self.accepted_losses(stepped, &backup.partitions)?;
+            self.check_age(created_micros)?;
+            self.keep_checksums(&backup).await?;
+            self.copy_log(&backup, has_stepped).await
+        };
+        match preparing.await {
             Ok(logged) => backup.logged = logged,
             Err(error) => {
-                self.unmark_all(ids(&backup.partitions)).await;
+                self.abandon(&backup).await;
                 return Err(error);
             }
         }
@@ -169,17 +163,26 @@ impl Backups {
                 // Another create may have deleted the checkpoints since the last check of the time.
                 if let Err(error) = self.check_age(created_micros) {
                     self.store().delete(&document).await?;
-                    self.unmark_all(ids(&backup.partitions)).await;
+                    self.abandon(&backup).await;
                     return Err(error);
                 }
             }
             Published::Exists(_) => {
-                self.unmark_all(ids(&backup.partitions)).await;
+                self.abandon(&backup).await;
                 return Err(exists(name));
             }
         }
         self.unmark_all(older).await;
         Ok(backup)
+    }
+
+    /// Removes the checkpoints and checksums of a create that has failed, as far as the store allows it.
+    async fn abandon(&self, backup: &Backup) {
+        let ids = backup.partitions.iter().map(|(p, held)| (*p, held.checkpoint.id));
+        self.unmark_all(ids.collect()).await;
+        if let Err(error) = self.store().delete(&self.checksums_path(backup)).await {
+            tracing::warn!(%error, "the checksums of a failed backup were not deleted");
+        }
     }
 
     /// All backups, by name.
@@ -264,19 +267,19 @@ impl Backups {
             .try_collect()
             .await?;
         self.store().delete(&self.object(name, COUNTS)).await?;
-        self.delete_log_and_marker(name, &self.store().names(FOLDER).await?).await?;
+        self.delete_extras(name, &self.store().names(FOLDER).await?).await?;
         Ok(was_there || removed.iter().any(|count| 0 < *count))
     }
 
-    /// Deletes a backup's log and its marker of damage among `objects`, which are paths below the folder of backups.
-    async fn delete_log_and_marker(
+    /// Deletes a backup's log, checksums and marker of damage among `objects`, which are paths below the folder of backups.
+    async fn delete_extras(
         &self,
         name: &BackupName,
         objects: &[String],
     ) -> Result<(), BackupError> {
-        let (log, marker) = (format!("{name}/{LOGGED}"), format!("{name}/{DAMAGED}"));
+        let starts = [LOGGED, CHECKSUMS, DAMAGED].map(|start| format!("{name}/{start}"));
         for object in objects {
-            if object.starts_with(&log) || object.starts_with(&marker) {
+            if starts.iter().any(|start| object.starts_with(start)) {
                 self.store().delete(&self.store().path(&format!("{FOLDER}/{object}"))).await?;
             }
         }
@@ -313,30 +316,6 @@ impl Backups {
             self.store().create(&path, counts.encode()).await?;
         }
         Ok(())
-    }
-
-    /// Fails unless the store has every table of these steps.
-    async fn check_tables(
-        &self,
-        steps: BTreeMap<PartitionId, HeldStep>,
-    ) -> Result<(), BackupError> {
-        let check = |(p, held): (PartitionId, HeldStep)| async move {
-            self.check_tables_of(p, held.checkpoint).await.map_err(BackupError::of(p))
-        };
-        stream::iter(steps).map(check).buffer_unordered(AT_ONCE).try_collect().await
-    }
-
-    async fn check_tables_of(
-        &self,
-        p: PartitionId,
-        checkpoint: Checkpoint,
-    ) -> Result<(), SnapshotError> {
-        let shared = &self.snapshots.shared;
-        let admin = shared.admin(p);
-        let read = async { Ok(admin.read_manifest(Some(checkpoint.manifest)).await?) };
-        let manifest = bounded(STORE_DEADLINE, read).await?.ok_or(SnapshotError::Gone)?;
-        let has_all = shared.has_tables(p, &manifest, &mut HashMap::new()).await?;
-        if has_all { Ok(()) } else { Err(SnapshotError::Gone) }
     }
 
     /// Fails if a create has exceeded its time limit.

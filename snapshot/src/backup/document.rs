@@ -15,7 +15,7 @@ use crate::{
     store::{cluster_of, cluster_text},
 };
 
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 /// A document ends with this mark if its backup has the object `log`. The mark is white space, because release 0.2.0
 /// refuses unknown keys.
 pub(super) const LOG_MARK: &[u8] = b"\t";
@@ -156,7 +156,7 @@ struct OriginForm {
 
 /// 32 lowercase hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Hex(u128);
+pub(super) struct Hex(pub(super) u128);
 
 impl Serialize for Hex {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
@@ -290,16 +290,16 @@ impl Origin {
     }
 }
 
-fn text(form: &impl Serialize) -> Bytes {
+pub(super) fn text(form: &impl Serialize) -> Bytes {
     let text = serde_json::to_vec(form);
     Bytes::from(text.expect("numbers, texts and lists always have a JSON form"))
 }
 
-fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
+pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
     serde_json::from_slice(bytes).map_err(|error| error.to_string())
 }
 
-fn check_format(format: u32) -> Result<(), String> {
+pub(super) fn check_format(format: u32) -> Result<(), String> {
     if format == FORMAT {
         return Ok(());
     }

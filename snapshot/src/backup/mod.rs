@@ -21,6 +21,7 @@ mod count;
 mod create;
 mod document;
 mod error;
+mod files;
 mod logged;
 mod name;
 mod past;
@@ -149,6 +150,7 @@ impl Backups {
         partition: PartitionId,
     ) -> Result<Option<crate::PartitionReader>, BackupError> {
         let Some(held) = backup.partitions.get(&partition) else { return Ok(None) };
+        self.refuse_damaged_files(backup, [(partition, *held)].into()).await?;
         let opening = self.snapshots.reader_at(partition, held.checkpoint).await;
         opening.map(Some).map_err(BackupError::of(partition))
     }

@@ -119,6 +119,9 @@ pub async fn restore(
         let what = "there is no cluster at the old store prefix: it has no object `cluster`";
         return Err(BackupError::NotFound(what.to_owned()));
     };
+    if let Some(backup) = backup {
+        from.refuse_damaged_files(backup, backup.partitions.clone()).await?;
+    }
     let into = Backups::open(into, options.partitions_log2, clock, records).await?;
     root::begin(&into, options.cluster).await?;
     let (stepped, held) = match backup {
@@ -165,7 +168,7 @@ impl RestoreWork<'_> {
                 self.states.iter().filter_map(|(p, state)| Some((*p, state.held()?))).collect();
         }
         self.gaps.extend(self.from.accepted_gaps(&mut self.states).await?);
-        let mut counts = self.fill(options, observe).await?;
+        let mut counts = self.fill(backup, options, observe).await?;
         let (of, mut grown) = (1 << options.partitions_log2, BTreeMap::new());
         for (done, partition) in (1..=of).zip((0..).map(PartitionId)) {
             if self.replay(partition, options.grace).await? {
@@ -185,6 +188,7 @@ impl RestoreWork<'_> {
     /// Fills all partitions and counts them, but does not commit the restore.
     async fn fill(
         &self,
+        backup: Option<&Backup>,
         options: &RestoreOptions,
         observe: Observer<'_>,
     ) -> Result<Option<BTreeMap<PartitionId, Count>>, BackupError> {
@@ -216,6 +220,9 @@ impl RestoreWork<'_> {
         }
         if options.method == Method::Clone {
             read = without_damage(self.from.count(&self.held, observe).await?)?;
+        }
+        if let Some(backup) = backup {
+            self.from.refuse_other_counts(backup, &read).await?;
         }
         let mut shown = BTreeMap::new();
         for partition in partitions {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use tako_types::{ErrorKind, PartitionId};
+use tako_types::{ErrorKind, PartitionId, config::Published};
 
 use super::{
     AT_ONCE, Backup, BackupError, Backups, Count, HeldStep, Observer, Progress,
-    count::CheckedPages, document::VerifiedCounts, ranges::range_of,
+    count::CheckedPages, create::DOCUMENT, document::VerifiedCounts, ranges::range_of,
 };
 
 /// The start of the name of the marker that a backup has while its last verification found damage.
@@ -53,15 +53,39 @@ impl Backups {
     /// Limits/cost: reads the whole backup; memory is bounded.
     ///
     /// # Errors
-    /// [`BackupError`] if the store fails. Damage is not an error, but part of the result.
+    /// [`BackupError`] if the store fails, or the backup's document, counts or checksums cannot be read. Damage of its data is not
+    /// an error, but part of the result.
     pub async fn verify(
         &self,
         backup: &Backup,
         observe: Observer<'_>,
     ) -> Result<Verified, BackupError> {
+        let outcome = self.read_and_compare(backup, observe).await;
+        let is_damaged = match &outcome {
+            Ok(verified) => !verified.damage.is_empty(),
+            Err(BackupError::Invalid(_)) => true,
+            Err(_) => return outcome,
+        };
+        // The caller gets the result also if the store is read-only.
+        if let Err(error) = self.set_damaged(backup, is_damaged).await {
+            tracing::warn!(%error, "the result was not saved, so the list of backups does not show it");
+        }
+        outcome
+    }
+
+    async fn read_and_compare(
+        &self,
+        backup: &Backup,
+        observe: Observer<'_>,
+    ) -> Result<Verified, BackupError> {
+        self.check_configuration(backup)?;
         let earlier = self.counts(backup).await?;
-        let CountedSteps { counts: partitions, damage } =
-            self.count(&backup.partitions, observe).await?;
+        let mut readable = backup.partitions.clone();
+        let damaged_files = self.damaged_files(backup, readable.clone()).await?;
+        readable.retain(|p, _| !damaged_files.contains_key(p));
+        let CountedSteps { counts: partitions, mut damage } =
+            self.count(&readable, observe).await?;
+        damage.extend(damaged_files);
         let mut verified = Verified { partitions, logged: 0, damage, compared: earlier.is_some() };
         verified.damage.extend(backup.logged.gaps.clone());
         for &partition in &backup.logged.partitions {
@@ -76,7 +100,7 @@ impl Backups {
             }
         }
         match earlier {
-            Some(earlier) => verified.compare(&earlier),
+            Some(earlier) => verified.damage.extend(earlier.differences(&verified.partitions)),
             None if verified.damage.is_empty() => {
                 let partitions = verified.partitions.clone();
                 let counts = VerifiedCounts { created_micros: backup.created_micros, partitions };
@@ -84,11 +108,35 @@ impl Backups {
             }
             None => {}
         }
-        // The caller gets the result also if the store is read-only.
-        if let Err(error) = self.set_damaged(backup, !verified.damage.is_empty()).await {
-            tracing::warn!(%error, "the result was not saved, so the list of backups does not show it");
-        }
         Ok(verified)
+    }
+
+    /// A restore needs the backup's configuration if the store has lost its own.
+    fn check_configuration(&self, backup: &Backup) -> Result<(), BackupError> {
+        let Some(Err(error)) = backup.configuration.as_deref().map(Published::decode) else {
+            return Ok(());
+        };
+        let path = self.object(&backup.name, DOCUMENT);
+        Err(BackupError::Invalid(format!("the configuration in {path} cannot be read: {error}")))
+    }
+
+    /// Fails if a restore has read other records than the backup's first verification.
+    pub(super) async fn refuse_other_counts(
+        &self,
+        backup: &Backup,
+        read: &BTreeMap<PartitionId, Count>,
+    ) -> Result<(), BackupError> {
+        let earlier = match self.counts(backup).await {
+            Err(BackupError::Invalid(what)) => {
+                tracing::warn!("{what}, so the restore is not compared with it");
+                None
+            }
+            earlier => earlier?,
+        };
+        match earlier.and_then(|earlier| earlier.differences(read).pop_first()) {
+            Some((partition, what)) => Err(BackupError::Damaged { partition, what }),
+            None => Ok(()),
+        }
     }
 
     async fn set_damaged(&self, backup: &Backup, is_damaged: bool) -> Result<(), BackupError> {
@@ -150,18 +198,24 @@ impl Backups {
     }
 }
 
-impl Verified {
-    fn compare(&mut self, earlier: &VerifiedCounts) {
-        for (partition, count) in &self.partitions {
-            let before = earlier.partitions.get(partition).copied().unwrap_or_default();
+impl VerifiedCounts {
+    /// Describes each of these partitions whose count differs from the saved one.
+    pub(super) fn differences(
+        &self,
+        counts: &BTreeMap<PartitionId, Count>,
+    ) -> BTreeMap<PartitionId, String> {
+        let mut damage = BTreeMap::new();
+        for (partition, count) in counts {
+            let before = self.partitions.get(partition).copied().unwrap_or_default();
             if before != *count {
                 let what = format!(
                     "it holds {} records with the digest {:032x}; an earlier verification found {} \
-                     with {:032x}",
+                     with {:032x}, according to the backup's object `counts`",
                     count.records, count.digest, before.records, before.digest
                 );
-                self.damage.insert(*partition, what);
+                damage.insert(*partition, what);
             }
         }
+        damage
     }
 }

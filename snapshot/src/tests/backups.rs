@@ -230,6 +230,30 @@ async fn a_flipped_bit_in_a_table_is_found_with_its_partition_and_the_others_are
 }
 
 #[tokio::test]
+async fn a_flipped_bit_in_any_byte_of_a_manifest_is_found() {
+    let world = World::memory();
+    world.named().await;
+    let (node, backups) = (world.node().await, world.backups().await);
+    let mut writer = node.writer(P).await.expect("a writer");
+    writer.step(step(vec![row(&key_of_p(0), 1, "x", true)], 1)).await.expect("a step");
+    let backup = create(&backups, "b").await;
+    let path = node.shared.manifest_path(P, backup.partitions[&P].checkpoint.manifest);
+    writer.close().await;
+    node.close().await;
+    let intact = world.store.read(&path).await.expect("read").expect("there");
+    for at in 0..intact.len() {
+        let mut bytes = intact.to_vec();
+        bytes[at] ^= 1;
+        world.store.overwrite(&path, bytes.into()).await.expect("written");
+        let verified = backups.verify(&backup, &|_| {}).await.expect("the store answers");
+        assert!(verified.damage[&P].contains(path.as_ref()), "byte {at}: {verified:?}");
+        assert!(backups.reader(&backup, P).await.is_err(), "byte {at}");
+    }
+    world.store.overwrite(&path, intact).await.expect("put back");
+    assert_eq!(verified(&backups, &backup).await[&P].records, 1);
+}
+
+#[tokio::test]
 async fn a_record_with_a_wrong_checksum_and_a_count_that_changed_are_damage() {
     let world = World::memory();
     world.named().await;
@@ -350,7 +374,7 @@ async fn what_a_create_left_that_nobody_repeats_goes_with_any_other_an_hour_late
     let (node, backups) = (world.node().await, world.backups().await);
     let mut writer = node.writer(P).await.expect("a writer");
     writer.step(step(vec![row("a", 1, "x", true)], 1)).await.expect("a step");
-    world.fault.fail_from(Match::op(Op::Put).on("backups/"), 0, When::Before);
+    world.fault.fail_from(Match::op(Op::Put).on("dead/document"), 0, When::Before);
     backups.create(&name("dead"), About::default(), &|_| {}).await.expect_err("no document");
     world.fault.clear();
     assert_eq!(world.named_checkpoints(&node).await, 1);

@@ -229,6 +229,66 @@ fn the_list_of_backups_shows_the_result_of_the_last_verification() {
     }
 }
 
+/// Runs `tako ctl` on a store. It must fail with this exit code and cause.
+fn must_fail(store: &Path, words: &[&str], code: i32, cause: &str) {
+    let done = tako(&[&["ctl"], words, &["--store", &url(store)]].concat());
+    assert_eq!(done.status.code(), Some(code), "{done:?}");
+    let errors = String::from_utf8_lossy(&done.stderr);
+    assert!(errors.lines().last().is_some_and(|line| line.contains(cause)), "{errors}");
+}
+
+#[test]
+fn a_backup_with_a_damaged_configuration_fails_its_verification_and_needs_a_new_one() {
+    let (cluster, _) = with_a_logged_backup();
+    let store = cluster.var().join("store");
+    let document = store.join("backups/logged/document");
+    let text = std::fs::read_to_string(&document).expect("read");
+    std::fs::write(&document, text.replacen("127.0.0.1", "127.0.0.3", 1)).expect("written");
+    must_fail(&store, &["backup", "verify", "logged"], 2, "backups/logged/document");
+    assert_eq!(ctl(&["backup", "list", "--store", &url(&store)])[0]["damaged"], true);
+
+    std::fs::remove_dir_all(store.join("config")).expect("removed");
+    let (to, file) = (url(&cluster.var().join("new")), cluster.config().display().to_string());
+    let restore = ["restore", "--backup", "logged", "--to", &to];
+    must_fail(&store, &restore, 7, "--new-config");
+    let restored = ctl(&[&restore[..], &["--store", &url(&store), "--new-config", &file]].concat());
+    assert_eq!(restored["verified"], true);
+}
+
+#[test]
+fn a_verification_and_a_restore_name_a_missing_snapshot_file() {
+    let (cluster, _) = with_a_logged_backup();
+    let store = cluster.var().join("store");
+    for (folder, cause) in [("compacted", ".sst is missing"), ("manifest", ".manifest is missing")]
+    {
+        for partition in std::fs::read_dir(store.join("partitions")).expect("a folder").flatten() {
+            let files = partition.path().join("db").join(folder);
+            if files.exists() {
+                std::fs::remove_dir_all(files).expect("removed");
+            }
+        }
+        must_fail(&store, &["backup", "verify", "logged"], 7, cause);
+        let to = url(&cluster.var().join("new"));
+        must_fail(&store, &["restore", "--backup", "logged", "--to", &to], 7, cause);
+    }
+}
+
+#[test]
+fn a_restore_fails_if_it_reads_other_records_than_the_first_verification() {
+    let (cluster, _) = with_a_logged_backup();
+    let (store, to) = (cluster.var().join("store"), url(&cluster.var().join("new")));
+    ctl(&["backup", "verify", "logged", "--store", &url(&store)]);
+    let counts = store.join("backups/logged/counts");
+    let text = std::fs::read_to_string(&counts).expect("read");
+    std::fs::write(&counts, text.replace(r#""records":"#, r#""records":7"#)).expect("written");
+    let restore = ["restore", "--backup", "logged", "--to", &to];
+    for words in [&restore[..], &["backup", "verify", "logged"]] {
+        must_fail(&store, words, 7, "an earlier verification found 7");
+    }
+    std::fs::write(&counts, text).expect("put back");
+    ctl(&[&restore[..], &["--store", &url(&store)]].concat());
+}
+
 #[test]
 fn the_route_of_backups_has_their_own_times_and_names_a_damaged_document() {
     let cluster = Cluster::started(1);

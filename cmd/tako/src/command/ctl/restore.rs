@@ -98,7 +98,7 @@ pub(super) struct RestoreArgs {
     /// Do not read both store prefixes to compare them; only with --clone
     #[arg(long, requires = "clone")]
     no_verify: bool,
-    /// Go on if objects of the log are missing or damaged. Their partitions lack the writes from there on
+    /// With --to: go on if objects of the log are missing or damaged. Their partitions lack the writes from there on
     #[arg(long, conflicts_with = "segment")]
     accept_loss: bool,
     /// Output format
@@ -158,7 +158,17 @@ pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
         (None, Some(config)) => config.partitions,
         (None, None) => 1 << backups.partitions_log2(),
     };
-    let old = known(&source, backup.as_ref())?;
+    let old = match known(&source, backup.as_ref()) {
+        Ok(old) => old,
+        Err(error) if new_config.is_some() => {
+            eprintln!("warning: {error}. Only --new-config is used");
+            None
+        }
+        Err(error) => {
+            let text = format!("{error}. A restore with --new-config does not need it");
+            return Err(Failure::new(error.kind(), text));
+        }
+    };
     let restored_document = match (new_config, &old) {
         (Some(config), old) => Some(first_of(config, old.as_ref())?),
         (None, Some(old)) => Some(document_for(old, partitions, &to)?),
@@ -183,13 +193,17 @@ pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
         BackupError::Gaps(_) | BackupError::Lost(_) => Failure::new(
             error.kind(),
             format!(
-                "{error}; put the objects back, or restore without these writes by --accept-loss"
+                "{error}; put the objects back, or restore without these writes by --accept-loss. A backup \
+                 that was made while they were missing never has these writes"
             ),
         ),
         error => error.into(),
     })?;
     if !restored.gaps.is_empty() {
-        eprintln!("warning: the restored cluster lacks writes: {}", describe_gaps(&restored.gaps));
+        eprintln!(
+            "warning: the restored cluster may lack writes: {}",
+            describe_gaps(&restored.gaps)
+        );
     }
     let shown = RestoreSummary {
         args: &args,
@@ -296,7 +310,7 @@ impl RestoreSummary<'_> {
                     0 => println!("both store prefixes hold the same records"),
                     count => {
                         println!(
-                            "{count} partitions of the old store prefix lack writes; the others hold the same records"
+                            "{count} partitions of the old store prefix may lack writes; the others hold the same records"
                         )
                     }
                 }

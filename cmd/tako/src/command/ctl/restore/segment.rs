@@ -10,7 +10,7 @@ use futures::stream;
 use serde_json::{Value, json};
 use tako_flatbuf::Record;
 use tako_segments::{Moment, SegmentError, SegmentId, SqliteFile, format_time, parse_moment};
-use tako_snapshot::backup::BackupName;
+use tako_snapshot::backup::{BackupError, BackupName};
 use tako_types::{Clock as _, ErrorKind, Kind, NAMESPACE_SEGMENTS, StoredKey, SystemClock};
 use tako_undo::{History, point_of};
 
@@ -216,7 +216,14 @@ async fn read(source: &Source, backup: &BackupName, id: &SegmentId) -> Result<Sq
     let partition = head
         .map_err(|error| Failure::invalid(error.to_string()))?
         .partition(backup.partitions_log2);
-    let logged = backups.logged_records(&backup, partition).await?;
+    let logged = backups.logged_records(&backup, partition).await.map_err(|error| match error {
+        BackupError::Gaps(_) => {
+            let cure =
+                "use another backup, or restore the whole cluster with --to and --accept-loss";
+            Failure::new(error.kind(), format!("{error}; {cure}"))
+        }
+        error => error.into(),
+    })?;
     let reader = backups.reader(&backup, partition).await?.ok_or(SegmentError::NotFound)?;
     let value_of = async |key: StoredKey| {
         let found = reader.get(key.as_bytes()).await;
