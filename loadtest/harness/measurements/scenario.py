@@ -29,7 +29,7 @@ TINY = [
     "node-loss --stretch 0.3 --rate 50 --keys 100",
     "migration --rate 50 --keys 100",
     "healing --stretch 0.3 --rate 50 --keys 100",
-    "neighbours --stretch 0.4 --rate 20 --keys 100",
+    "neighbours --rate 20 --keys 100",
     "store-outage --stretch 0.05 --rate 50 --keys 100",
     "store-hangs --store minio --stretch 0.05 --rate 50 --keys 100",
 ]
