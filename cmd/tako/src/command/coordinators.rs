@@ -30,6 +30,8 @@ const ORDER_DEADLINE: Duration = Duration::from_secs(40);
 
 /// The variable that names the coordinators for operators' commands, separated by commas.
 pub(crate) const COORDINATOR: &str = "TAKO_COORDINATOR";
+/// The coordinator of `tako cluster`.
+pub(crate) const COORDINATOR_DEFAULT: &str = "localhost:17400";
 
 /// The addresses of coordinators, as every command takes them.
 #[derive(Debug, Clone, Args)]
@@ -42,7 +44,7 @@ pub(crate) struct ToAskArgs {
         value_parser = host_and_port,
         env = COORDINATOR,
         value_delimiter = ',',
-        default_value = "localhost:17400"
+        default_value = COORDINATOR_DEFAULT
     )]
     pub(crate) coordinator: Vec<String>,
 }
@@ -51,7 +53,7 @@ pub(crate) struct ToAskArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CoordinatorsArgs {
     #[command(flatten)]
-    named: ToAskArgs,
+    pub(crate) named: ToAskArgs,
     /// Make another coordinator the master; only if the old master is gone for good
     #[arg(long)]
     take_over: bool,

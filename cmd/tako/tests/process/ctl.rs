@@ -13,7 +13,7 @@ use tako_types::config::{Config, Published};
 
 use crate::{
     migrate::{must_serve, started, while_writing},
-    support::{Cluster, free_port, http, json, must_get, must_put, tako, wait_for},
+    support::{Cluster, free_port, http, json, must_get, must_paste, must_put, tako, wait_for},
 };
 
 /// Timeout for an awaited event.
@@ -272,7 +272,7 @@ fn the_replacement_of_a_running_node_warns_and_its_hint_undoes_it() {
     let place = format!("127.0.0.1:{}:{}", free_port(), free_port());
     let said = cluster.must_order(&["ctl", "replace", "--no-wait", "n2", &place]);
     let (_, hint) = said.lines().find_map(|it| it.split_once("To undo this: tako ")).expect(&said);
-    let said = cluster.must_order(&hint.split(' ').collect::<Vec<_>>());
+    let said = must_paste(hint);
     assert!(said.contains("Done: n2 serves at"), "{said}");
 }
 

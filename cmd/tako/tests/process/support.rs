@@ -35,6 +35,20 @@ pub(crate) fn tako(args: &[&str]) -> std::process::Output {
     Command::new(env!("CARGO_BIN_EXE_tako")).args(args).output().expect("the program runs")
 }
 
+/// Runs the arguments of a printed command in a shell, with nothing added. Returns the output.
+pub(crate) fn must_paste(arguments: &str) -> String {
+    // Without this option, the command would go to a default port that no test owns.
+    assert!(arguments.contains("--coordinator"), "{arguments}");
+    let script = format!("\"$0\" {arguments} 2>&1");
+    let done = Command::new("bash")
+        .args(["-c", &script, env!("CARGO_BIN_EXE_tako")])
+        .output()
+        .expect("the shell runs");
+    let said = String::from_utf8(done.stdout).expect("text");
+    assert!(done.status.success(), "{arguments}\n{said}");
+    said
+}
+
 /// Sends one HTTP request, and returns the status and the body.
 pub(crate) fn http(method: &str, port: u16, path: &str, body: &[u8]) -> io::Result<(u16, Vec<u8>)> {
     http_with(method, port, path, "", body)

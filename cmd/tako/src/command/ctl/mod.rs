@@ -8,6 +8,7 @@ mod backup;
 mod config;
 mod detach;
 mod files;
+mod hint;
 mod layout;
 mod locate;
 mod log;

@@ -13,10 +13,13 @@ use tako_flatbuf::NodeState;
 use tako_types::{NodeId, config::Published};
 use tokio::time::sleep;
 
-use super::layout::{Place, moved, place, rpc_address, unknown};
+use super::{
+    hint::{coordinator_options, option, quoted},
+    layout::{Place, moved, place, rpc_address, unknown},
+};
 use crate::{
     command::{
-        coordinators::{CommonArgs, Coordinators},
+        coordinators::{CommonArgs, Coordinators, CoordinatorsArgs},
         migrate::orders::{checked, conflict},
         output::{Output, print, print_json},
     },
@@ -73,7 +76,8 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
     }
     let config = checked(moved(&in_force.config, &node, &args.place)?)?;
     let address = rpc_address(&args.place);
-    let warning = running_warning(&coordinators, in_force, &node, &address).await;
+    let warning =
+        running_warning(&args.common.coordinators, &coordinators, in_force, &node, &address).await;
     let status = coordinators.order(&view, &config).await?;
     if let Some(warning) = warning {
         eprintln!("warning: {warning}");
@@ -98,6 +102,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
 
 /// The warning for a node that still runs at another address. Its id may be a typo, so this names the way back.
 async fn running_warning(
+    given: &CoordinatorsArgs,
     coordinators: &Coordinators,
     in_force: &Published,
     id: &NodeId,
@@ -110,7 +115,10 @@ async fn running_warning(
         node.rpc_address()
     );
     if let Some(http) = node.http_address() {
-        text += &format!(". To undo this: tako ctl replace {id} {http}:{}", node.rpc_port);
+        let place = quoted(&format!("{http}:{}", node.rpc_port));
+        let options = coordinator_options(&given.named, &given.ask.tls)
+            + &option("token-file", given.ask.token_file.as_ref());
+        text += &format!(". To undo this: tako ctl replace {id} {place}{options}");
     }
     Some(text)
 }

@@ -17,7 +17,6 @@ use tako_undo::{Order, Revert, Selection};
 use tokio::time::Instant;
 
 use self::show::Shown;
-pub(super) use self::show::quoted;
 use super::{
     servers::AtUrl,
     source::{Accepts, StoreArgs},
@@ -129,7 +128,8 @@ pub(super) async fn run(args: RevertArgs) -> Result<ExitCode, Failure> {
     let cluster =
         AtUrl::new(args.url.clone(), CoordinatorsArgs::new(args.source.named.clone(), ask));
     let server = cluster.of_cluster(source.store.cluster_id(None).await?).servers().await?;
-    let shown = RefCell::new(Shown::new(&order, args.output, args.token_file.as_deref()));
+    let options = args.source.undo_options(args.url.as_deref(), args.token_file.as_deref());
+    let shown = RefCell::new(Shown::new(&order, args.output, options));
     let outcome = source
         .with_history(
             &args.source.tls,

@@ -1,6 +1,9 @@
 //! The cluster that a command works on: its store, and the configuration in force there.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use clap::Args;
 use tako_coordinator::RECORDS;
@@ -14,6 +17,7 @@ use tako_types::{
 };
 use tako_undo::{History, UndoError};
 
+use super::hint::{coordinator_options, option};
 use crate::{
     command::{
         check,
@@ -70,6 +74,18 @@ fn opened(settings: &StoreSettings, url: &str) -> Result<(StoreSettings, Store),
 }
 
 impl StoreArgs {
+    /// The options that lead `tako ctl revert` to the same store and cluster.
+    pub(super) fn undo_options(&self, url: Option<&str>, token_file: Option<&Path>) -> String {
+        [
+            option("store", self.store.as_ref()),
+            option("config", self.config.as_ref()),
+            coordinator_options(&self.named, &self.tls),
+            option("url", url),
+            option("token-file", token_file),
+        ]
+        .concat()
+    }
+
     /// Opens the store that the coordinators use, or else the one that they publish. `file` gets their configuration.
     async fn store_of_coordinators(
         &self,

@@ -8,7 +8,7 @@ use tako_types::{Clock as _, SystemClock};
 use super::{now, stored, with_history};
 use crate::{
     outage::{Fault, Outage},
-    support::{Cluster, http, must_get, must_put},
+    support::{Cluster, http, must_get, must_paste, must_put},
 };
 
 fn write(cluster: &Cluster, id: &str, text: &str) {
@@ -36,10 +36,10 @@ fn settled(cluster: &Cluster) -> String {
 }
 
 /// Runs the command that an output names for undoing.
-fn undo(cluster: &Cluster, said: &str) -> String {
+fn undo(said: &str) -> String {
     let command =
         said.lines().find_map(|line| line.strip_prefix("to undo this: tako ")).expect(said);
-    cluster.must_order(&command.split(' ').collect::<Vec<_>>())
+    must_paste(command)
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn one_command_undoes_changed_deleted_and_new_segments_with_the_values_and_anoth
         );
         assert_eq!(all(), left);
         if more.is_empty() {
-            undo(&cluster, &said);
+            undo(&said);
         }
     }
     assert_eq!(all(), mistake);
@@ -127,7 +127,7 @@ fn one_segment_comes_back_from_a_time_also_after_a_purge() {
     let (code, said) = restore(&["shop"]);
     assert!(code == Some(0) && said.contains("with every commit up to"), "{said}");
     assert_eq!(read(&cluster, "shop"), "then");
-    undo(&cluster, &said);
+    undo(&said);
     assert_eq!(read(&cluster, "shop"), "mistake");
 
     assert_eq!(

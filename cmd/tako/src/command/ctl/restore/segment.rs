@@ -15,7 +15,7 @@ use tako_types::{Clock as _, ErrorKind, Kind, NAMESPACE_SEGMENTS, StoredKey, Sys
 use tako_undo::{History, point_of};
 
 use super::{
-    super::{revert::quoted, servers::AtUrl, source::Source},
+    super::{hint::option, servers::AtUrl, source::Source},
     RestoreArgs,
 };
 use crate::{
@@ -100,8 +100,9 @@ pub(super) async fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     let target = work.target.as_str();
     let undo = work.undo_time().await;
     if let Some(undo) = &undo {
-        text +=
-            &format!("\nto undo this: tako ctl revert --at {undo} --database {}", quoted(target));
+        let options = args.source.undo_options(url.as_deref(), token_file.as_deref());
+        let database = option("database", Some(target));
+        text += &format!("\nto undo this: tako ctl revert --at {undo}{options}{database}");
     }
     (told["segment"], told["undo"]) = (target.into(), undo.into());
     match args.output {

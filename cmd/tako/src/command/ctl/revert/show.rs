@@ -1,11 +1,12 @@
 //! Prints the events and the result of a revert. Changes and the result go to standard output, all else to standard error.
 
-use std::path::Path;
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _};
 
 use serde_json::{Value, json};
 use tako_segments::format_time;
 use tako_undo::{Action, Counts, Event, Order, Report};
 
+use super::super::hint::{option, quoted_bytes};
 use crate::{
     command::output::{Output, print, print_json},
     failure::Failure,
@@ -15,7 +16,8 @@ use crate::{
 pub(super) struct Shown<'a> {
     order: &'a Order,
     output: Output,
-    token_file: Option<&'a Path>,
+    /// The options that lead to this cluster.
+    cluster_options: String,
     /// Present once the changes have begun.
     undo_micros: Option<u64>,
     /// The segments that were named, for JSON.
@@ -37,26 +39,9 @@ fn counted(counts: &Counts) -> String {
     )
 }
 
-/// A word as a shell reads it.
-pub(in crate::command::ctl) fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
-/// [`quoted`] for a name that may not be UTF-8.
-fn quoted_bytes(name: &[u8]) -> String {
-    match std::str::from_utf8(name) {
-        Ok(text) => quoted(text),
-        Err(_) => format!("$'{}'", name.escape_ascii()),
-    }
-}
-
 impl<'a> Shown<'a> {
-    pub(super) fn new(order: &'a Order, output: Output, token_file: Option<&'a Path>) -> Self {
-        Self { order, output, token_file, undo_micros: None, segments: Vec::new() }
+    pub(super) fn new(order: &'a Order, output: Output, cluster_options: String) -> Self {
+        Self { order, output, cluster_options, undo_micros: None, segments: Vec::new() }
     }
 
     pub(super) fn event(&mut self, event: Event<'_>) {
@@ -102,10 +87,8 @@ impl<'a> Shown<'a> {
 
     /// The command that undoes this one.
     fn undo_command(&self, micros: u64) -> String {
-        let mut command = format!("tako ctl revert --at {}", format_time(micros));
-        if let Some(file) = self.token_file {
-            command += &format!(" --token-file {}", quoted(&file.to_string_lossy()));
-        }
+        let mut command =
+            format!("tako ctl revert --at {}{}", format_time(micros), self.cluster_options);
         let (values, segments) = (&self.order.values, &self.order.segments);
         if [values, segments].iter().all(|it| it.as_ref().is_some_and(|it| it.bytes.is_empty())) {
             return command + " --all";
@@ -114,12 +97,8 @@ impl<'a> Shown<'a> {
             [(values, ["prefix", "key"]), (segments, ["databases", "database"])]
         {
             if let Some(selection) = selection {
-                let between = if selection.bytes.starts_with(b"-") { '=' } else { ' ' };
-                command += &format!(
-                    " --{}{between}{}",
-                    options[usize::from(selection.is_one)],
-                    quoted_bytes(&selection.bytes)
-                );
+                let name = options[usize::from(selection.is_one)];
+                command += &option(name, Some(OsStr::from_bytes(&selection.bytes)));
             }
         }
         command
@@ -210,16 +189,5 @@ impl<'a> Shown<'a> {
             report.undo_micros.map(|micros| format!("to undo this: {}", self.undo_command(micros))),
         );
         print(&lines.join("\n"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::quoted_bytes;
-
-    #[test]
-    fn a_name_of_any_bytes_is_one_word_for_the_shell() {
-        assert_eq!(quoted_bytes(b"a b"), "'a b'");
-        assert_eq!(quoted_bytes(b"it's\xff"), r"$'it\'s\xff'");
     }
 }
