@@ -189,5 +189,5 @@ SECTIONS = [
         ["minio"],
     ),
     Section("simulator", 50, of_faults.simulator, {"simulator": "--nodes 3 4"}, ["tako-sim"]),
-    Section("million", 100, of_sql.million, {"million": "--databases 40 --few 10"}, ["minio"]),
+    Section("million", 70, of_sql.million, {"million": "--databases 40 --few 10"}, ["minio"]),
 ]
