@@ -15,7 +15,7 @@ use crate::{
         StoredHead, load, load_stored, parts,
         runs::{Load, Merge, Sizes},
     },
-    testing::{Ahead, engine, shop, start_node},
+    testing::{Ahead, engine, shop, start_node, start_node_with},
     update::{head_change, write_head},
 };
 
@@ -61,13 +61,15 @@ async fn a_clock_that_jumps_ahead_deletes_no_part_of_a_first_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_merge_never_names_the_part_that_a_scrub_deleted() {
     let (folder, clock) = (tempfile::tempdir().expect("a folder"), Arc::<Ahead>::default());
-    let node = start_node(folder.path(), clock.clone()).await;
+    // A scrub keeps the parts that a history may name, and one begins if the commits span two seconds.
+    let node = start_node_with(folder.path(), clock.clone(), "segment_history: off\n", None).await;
     let (client, id) = (&node.serving, &shop());
     // Each commit makes a run, and the writer merges none. A part gets old by a step of the clock that is no jump.
     let sizes = Sizes { head_bytes: 1, runs: 100, orphan_micros: 50_000_000, ..Sizes::default() };
     let engine = engine(sizes);
     let collector = Collector::new(engine.clone());
     for table in ["a", "b", "c"] {
+        clock.0.fetch_add(1_000_000, Ordering::Relaxed);
         let sql = format!("CREATE TABLE {table} (x)");
         let script = Script { sql, time_millis: 30_000, ..Script::default() };
         assert!(engine.commit(client, id, script).await.is_ok());
@@ -91,8 +93,8 @@ async fn a_stopped_merge_never_names_the_part_that_a_scrub_deleted() {
     // It had stopped after its check of the part's age.
     let late = write_head(client, id, version, &head).await;
     assert!(matches!(late, Ok(ChangeOutcome::Fails { .. })), "{late:?}");
-    // It tries again with the new head.
 
+    // It tries again with the new head.
     let tidier = Tidier { resources: &engine.resources, client, id };
     tidier.finish_merge(&mut None, &mut Upkeep::default(), merge, Ok(made)).await;
     assert_eq!(pages().await, before);
