@@ -1,8 +1,9 @@
 //! Temporary files for values that wait: for a slow client, or for memory.
 
-use std::{fs::File, io, ops::Range, os::unix::fs::FileExt as _, path::PathBuf, sync::Arc};
+use std::{io, ops::Range, os::unix::fs::FileExt as _, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
+use tako_segments::LargeFile;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::spawn_blocking,
@@ -26,7 +27,7 @@ impl Spool {
     /// Writes bytes to a new file, which has no name.
     pub(crate) async fn keep(&self, bytes: Bytes) -> io::Result<Spooled> {
         let folder = self.folder.clone();
-        let file = Arc::new(spawn_blocking(move || tempfile::tempfile_in(&*folder)).await??);
+        let file = Arc::new(spawn_blocking(move || tempfile::tempfile_in(&*folder)).await??.into());
         let room = self.room.clone().try_acquire_many_owned(0).map_err(io::Error::other)?;
         let mut spooled = Spooled { file, bytes: 0, room };
         spooled.append(bytes).await?;
@@ -37,7 +38,7 @@ impl Spool {
 /// A value in a file.
 #[derive(Debug)]
 pub(crate) struct Spooled {
-    file: Arc<File>,
+    file: Arc<LargeFile>,
     bytes: usize,
     room: OwnedSemaphorePermit,
 }

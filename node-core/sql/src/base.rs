@@ -4,6 +4,7 @@ mod answer;
 mod blocking;
 mod error;
 mod id;
+mod large_file;
 mod moment;
 mod request_size;
 mod settings;
@@ -21,6 +22,7 @@ pub use self::{
     answer::{Answer, Rows},
     error::SegmentError,
     id::SegmentId,
+    large_file::LargeFile,
     moment::{format_time, parse_moment},
     request_size::{SCRIPT_COPIES, json_values, request_bytes},
     stream_error::{ErrorCode, StreamError},

@@ -61,8 +61,8 @@ pub use tako_sqlite::{
 
 pub use self::{
     base::{
-        Answer, ErrorCode, Rows, SCRIPT_COPIES, SegmentError, SegmentId, StreamError, format_time,
-        json_values, parse_moment, request_bytes,
+        Answer, ErrorCode, LargeFile, Rows, SCRIPT_COPIES, SegmentError, SegmentId, StreamError,
+        format_time, json_values, parse_moment, request_bytes,
     },
     changes::{Changes, SegmentChange},
     engine::Changed,

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use slatedb::VersionedManifest;
 use tokio::{
     sync::{Notify, mpsc},
+    task::spawn_blocking,
     time::{MissedTickBehavior, interval},
 };
 use tracing::debug;
@@ -77,7 +78,13 @@ impl Copies {
             let has_cold = !self.cold.tables.lock().is_empty();
             tokio::select! {
                 biased;
-                _ = looks.tick() => self.look(),
+                _ = looks.tick() => {
+                    // After a move it deletes gigabytes, which takes seconds.
+                    let copies = self.clone();
+                    if let Err(error) = spawn_blocking(move || copies.look()).await {
+                        debug!(%error, "the check of the copies did not finish");
+                    }
+                }
                 next = wanted.recv() => match next {
                     Some(next) => self.take(&store, next).await,
                     None => return,
@@ -122,7 +129,7 @@ impl Copies {
         }
     }
 
-    /// Deletes copies that no open state has had for a while, and makes room if the disk has become full.
+    /// Deletes copies that no open state has had for a while, and makes room if the disk has become full. Blocking.
     pub(super) fn look(&self) {
         let mut in_use = HashSet::new();
         self.in_use.lock().retain(|state| {
@@ -176,5 +183,5 @@ async fn fetch(store: &Arc<dyn ObjectStore>, location: &Path, part: Part) -> io:
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    spawn_blocking(work).await.map_err(io::Error::other)?
 }

@@ -3,7 +3,7 @@
 //! A body's share grows with the bytes that have arrived, so a client cannot hold memory by announcing a length. It
 //! never waits for memory while it holds some: it waits in a file instead.
 
-use std::{fs::File, io::Write as _, time::Duration};
+use std::{io::Write as _, time::Duration};
 
 use axum::{
     body::Body,
@@ -12,7 +12,7 @@ use axum::{
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use tako_node_core::budget::{FREE_BYTES, Share};
-use tako_segments::SCRIPT_COPIES;
+use tako_segments::{LargeFile, SCRIPT_COPIES};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout_at},
@@ -161,20 +161,20 @@ pub(crate) async fn receive_file(
     headers: &HeaderMap,
     body: Body,
     limit: (u64, &'static str),
-) -> Result<File, Problem> {
+) -> Result<LargeFile, Problem> {
     let failed = |error: &dyn std::fmt::Display| {
         let text = format!("cannot keep the body in a temporary file: {error}");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy").detail(text)
     };
     let mut pieces = Pieces::of(gateway, headers, body, limit)?;
-    let mut file = tempfile::tempfile().map_err(|error| failed(&error))?;
+    let mut file = LargeFile::from(tempfile::tempfile().map_err(|error| failed(&error))?);
     let mut waiting = BytesMut::new();
     loop {
         let piece = pieces.next().await?;
         waiting.extend_from_slice(piece.as_deref().unwrap_or_default());
         if piece.is_none() || FILE_WRITE_BYTES <= waiting.len() {
             let bytes = waiting.split();
-            let written = spawn_blocking(move || file.write_all(&bytes).map(|()| file)).await;
+            let written = spawn_blocking(move || (&*file).write_all(&bytes).map(|()| file)).await;
             file = written.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         }
         if piece.is_none() {

@@ -15,7 +15,7 @@ use tokio::{sync::mpsc, time::timeout};
 
 use super::Engine;
 use crate::{
-    base::{Rows, SegmentError, SegmentId, history_window, off_the_runtime},
+    base::{LargeFile, Rows, SegmentError, SegmentId, history_window, off_the_runtime},
     stored::{
         Image, SqliteFile, StoredHead, file_after, hash_file, note_deletion, note_digest, pack,
         points::{self, Leftovers},
@@ -276,9 +276,9 @@ async fn image_of(file: SqliteFile) -> Result<Image, SegmentError> {
 
 /// Saves the file that a script sends as its rows.
 pub(super) async fn save(mut rows: Rows) -> Result<SqliteFile, SegmentError> {
-    let mut file = off_the_runtime(tempfile::tempfile).await??;
+    let mut file = LargeFile::from(off_the_runtime(tempfile::tempfile).await??);
     while let Some(piece) = rows.next().await? {
-        file = off_the_runtime(move || file.write_all(&piece).map(|()| file)).await??;
+        file = off_the_runtime(move || (&*file).write_all(&piece).map(|()| file)).await??;
     }
     let file = SqliteFile::from_disk(file).await?;
     Ok(file)

@@ -1,11 +1,11 @@
 //! SQLite databases as files: short ones in memory, long ones on the disk. A file on the disk is temporary:
 //! the system deletes it after its last use.
 
-use std::{fs::File, io, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
+use std::{io, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::base::{SegmentError, off_the_runtime};
+use crate::base::{LargeFile, SegmentError, off_the_runtime};
 
 /// Longest file in memory.
 const MEMORY_BYTES_MAX: u64 = 16 << 20;
@@ -17,7 +17,7 @@ pub struct SqliteFile(FileBytes);
 #[derive(Debug, Clone)]
 enum FileBytes {
     Memory(Bytes),
-    Disk(Arc<File>, u64),
+    Disk(Arc<LargeFile>, u64),
 }
 
 impl From<Bytes> for SqliteFile {
@@ -31,11 +31,11 @@ impl SqliteFile {
     ///
     /// # Errors
     /// [`SegmentError`] if the file cannot be read.
-    pub async fn from_disk(file: File) -> Result<Self, SegmentError> {
+    pub async fn from_disk(file: LargeFile) -> Result<Self, SegmentError> {
         Ok(off_the_runtime(|| Self::on_disk(file)).await??)
     }
 
-    fn on_disk(file: File) -> io::Result<Self> {
+    fn on_disk(file: LargeFile) -> io::Result<Self> {
         let bytes = file.metadata()?.len();
         if bytes <= MEMORY_BYTES_MAX {
             let whole = Self(FileBytes::Disk(Arc::new(file), bytes)).read(0..bytes)?;
@@ -90,7 +90,7 @@ impl SqliteFile {
 /// A file that is being written, in any order.
 pub(crate) enum BlankFile {
     Memory(Vec<u8>),
-    Disk(File),
+    Disk(LargeFile),
 }
 
 impl BlankFile {
@@ -101,7 +101,7 @@ impl BlankFile {
         }
         let file = tempfile::tempfile()?;
         file.set_len(bytes)?;
-        Ok(Self::Disk(file))
+        Ok(Self::Disk(file.into()))
     }
 
     /// Writes bytes at a place. Blocking.
