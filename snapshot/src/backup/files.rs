@@ -1,4 +1,4 @@
-//! Checks that the files of a backup's snapshots exist, and that their manifests are unchanged.
+//! Checks that the files of a backup's snapshots exist, and that their manifests and its document are unchanged.
 //!
 //! SlateDB's manifests have no checksum, so a changed bit can hide tables or crash their reader. A backup therefore keeps
 //! checksums of its own, which are compared before a manifest is decoded. Backups of earlier releases have none.
@@ -12,7 +12,8 @@ use tako_types::{PartitionId, limits::STORE_DEADLINE};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    AT_ONCE, Backup, BackupError, Backups, HeldStep,
+    AT_ONCE, Backup, BackupError, Backups, HeldStep, Logged,
+    create::DOCUMENT,
     document::{FORMAT, Hex, check_format, read, text},
 };
 use crate::{SnapshotError, snapshots::bounded};
@@ -24,6 +25,8 @@ pub(super) const CHECKSUMS: &str = "checksums";
 #[serde(deny_unknown_fields)]
 struct Checksums {
     format: u32,
+    /// See [`checksum_of`].
+    document: Hex,
     /// By partition.
     manifests: BTreeMap<u16, Hex>,
 }
@@ -41,7 +44,8 @@ impl Backups {
             Ok::<_, BackupError>((p.0, checksum))
         };
         let all = stream::iter(backup.partitions.clone()).map(check).buffer_unordered(AT_ONCE);
-        let checksums = Checksums { format: FORMAT, manifests: all.try_collect().await? };
+        let manifests = all.try_collect().await?;
+        let checksums = Checksums { format: FORMAT, document: checksum_of(backup), manifests };
         Ok(self.store().overwrite(&self.checksums_path(backup), text(&checksums)).await?)
     }
 
@@ -51,7 +55,7 @@ impl Backups {
         backup: &Backup,
         partitions: BTreeMap<PartitionId, HeldStep>,
     ) -> Result<BTreeMap<PartitionId, String>, BackupError> {
-        let saved = &self.saved_checksums(backup).await?;
+        let saved = &self.saved_checksums(backup).await?.unwrap_or_default();
         let check = |(p, held): (PartitionId, HeldStep)| async move {
             match self.check_files(p, held, saved.get(&p.0).copied()).await {
                 Ok(_) => Ok(None),
@@ -75,12 +79,23 @@ impl Backups {
         }
     }
 
-    async fn saved_checksums(&self, backup: &Backup) -> Result<BTreeMap<u16, Hex>, BackupError> {
+    /// The checksums of the manifests, if the backup has any. Fails if its document has changed.
+    pub(super) async fn saved_checksums(
+        &self,
+        backup: &Backup,
+    ) -> Result<Option<BTreeMap<u16, Hex>>, BackupError> {
         let path = self.checksums_path(backup);
-        let Some(bytes) = self.store().read(&path).await? else { return Ok(BTreeMap::new()) };
-        read(&bytes)
-            .and_then(|saved: Checksums| check_format(saved.format).map(|()| saved.manifests))
-            .map_err(|what| BackupError::Invalid(format!("{path} is damaged: {what}")))
+        let Some(bytes) = self.store().read(&path).await? else { return Ok(None) };
+        let saved = read(&bytes)
+            .and_then(|saved: Checksums| check_format(saved.format).map(|()| saved))
+            .map_err(|what| BackupError::Invalid(format!("{path} is damaged: {what}")))?;
+        if saved.document != checksum_of(backup) {
+            let document = self.object(&backup.name, DOCUMENT);
+            return Err(BackupError::Invalid(format!(
+                "{document} does not have the checksum in {path}, so one of them is damaged; use another backup"
+            )));
+        }
+        Ok(Some(saved.manifests))
     }
 
     /// Checks the files of one step, and returns the checksum of its manifest.
@@ -107,6 +122,13 @@ impl Backups {
     }
 }
 
+/// The checksum of a document. It leaves out the configuration and the log, which have their own checks, and which a
+/// restore can do without.
+fn checksum_of(backup: &Backup) -> Hex {
+    let covered = Backup { configuration: None, logged: Logged::default(), ..backup.clone() };
+    Hex(xxh3_128(&covered.encode()))
+}
+
 fn missing(path: &Path) -> SnapshotError {
     SnapshotError::Corrupt(format!("{path} is missing"))
 }
@@ -118,7 +140,10 @@ mod tests {
     /// A change of these golden bytes is a change of the format.
     #[test]
     fn the_checksums_have_this_text() {
-        let golden = r#"{"format":1,"manifests":{"3":"00000000000000000000000000000abc"}}"#;
+        let golden = concat!(
+            r#"{"format":1,"document":"00000000000000000000000000000def","#,
+            r#""manifests":{"3":"00000000000000000000000000000abc"}}"#
+        );
         let checksums: Checksums = read(golden.as_bytes()).expect("read");
         assert_eq!(checksums.manifests, BTreeMap::from([(3, Hex(0xabc))]));
         assert_eq!(text(&checksums), golden);

@@ -30,6 +30,8 @@ pub struct Verified {
     pub damage: BTreeMap<PartitionId, String>,
     /// True if the result was compared with that of an earlier verification.
     pub compared: bool,
+    /// False if the document and the manifests were read unchecked.
+    pub has_checksums: bool,
 }
 
 impl Verified {
@@ -80,13 +82,15 @@ impl Backups {
     ) -> Result<Verified, BackupError> {
         self.check_configuration(backup)?;
         let earlier = self.counts(backup).await?;
+        let has_checksums = self.saved_checksums(backup).await?.is_some();
         let mut readable = backup.partitions.clone();
         let damaged_files = self.damaged_files(backup, readable.clone()).await?;
         readable.retain(|p, _| !damaged_files.contains_key(p));
         let CountedSteps { counts: partitions, mut damage } =
             self.count(&readable, observe).await?;
         damage.extend(damaged_files);
-        let mut verified = Verified { partitions, logged: 0, damage, compared: earlier.is_some() };
+        let mut verified =
+            Verified { partitions, logged: 0, damage, compared: earlier.is_some(), has_checksums };
         verified.damage.extend(backup.logged.gaps.clone());
         for &partition in &backup.logged.partitions {
             let state = self.state_of(backup, partition).await?;

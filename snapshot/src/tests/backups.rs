@@ -270,6 +270,9 @@ async fn a_record_with_a_wrong_checksum_and_a_count_that_changed_are_damage() {
     assert!(what.contains(&key_of_p(1)) && what.contains("checksum"), "{what}");
 
     // Simulates a checkpoint whose content has changed since its first verification.
+    // Its checksums would show the change before the counts do.
+    let checksums = format!("backups/{}/checksums-{}", first.name, first.created_micros);
+    world.store.delete(&world.store.path(&checksums)).await.expect("deleted");
     let forged = Backup { partitions: second.partitions, ..first };
     let verified = backups.verify(&forged, &|_| {}).await.expect("read");
     assert!(verified.compared && verified.damage.contains_key(&P));

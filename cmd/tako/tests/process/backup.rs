@@ -256,6 +256,29 @@ fn a_backup_with_a_damaged_configuration_fails_its_verification_and_needs_a_new_
 }
 
 #[test]
+fn a_verification_notices_a_changed_document_and_lost_checksums() {
+    let (cluster, _) = with_a_logged_backup();
+    let (store, to) = (cluster.var().join("store"), url(&cluster.var().join("new")));
+    let verify = || ctl(&["backup", "verify", "logged", "--store", &url(&store)]);
+    assert_eq!(verify()["has_checksums"], true);
+    let path = store.join("backups/logged/document");
+    let text = std::fs::read_to_string(&path).expect("read");
+    let document: serde_json::Value = text.parse().expect("JSON");
+    for (key, value) in [("partitions_log2", 12.into()), ("partitions", serde_json::json!([]))] {
+        let mut changed = document.clone();
+        changed[key] = value;
+        std::fs::write(&path, changed.to_string()).expect("written");
+        must_fail(&store, &["backup", "verify", "logged"], 2, "does not have the checksum");
+    }
+    must_fail(&store, &["restore", "--backup", "logged", "--to", &to], 2, "the checksum");
+
+    std::fs::write(&path, text).expect("put back");
+    let checksums = path.with_file_name(format!("checksums-{}", document["created_micros"]));
+    std::fs::remove_file(checksums).expect("removed");
+    assert_eq!(verify()["has_checksums"], false);
+}
+
+#[test]
 fn a_verification_and_a_restore_name_a_missing_snapshot_file() {
     let (cluster, _) = with_a_logged_backup();
     let store = cluster.var().join("store");

@@ -253,11 +253,18 @@ async fn verify(args: NamedArgs) -> Result<ExitCode, Failure> {
     let outcome = outcome.await;
     backups.close().await;
     let verified = outcome?;
+    if !verified.has_checksums {
+        eprintln!(
+            "warning: no checksums belong to this backup, so its list of files was not checked. Unless release 0.2.0 \
+             or an earlier one made it, they are lost or its document is damaged; make a new backup"
+        );
+    }
     match args.common.output {
         Output::Json => print_json(&json!({
             "name": args.name.as_str(),
             "intact": verified.damage.is_empty(),
             "compared": verified.compared,
+            "has_checksums": verified.has_checksums,
             "records_of_log": verified.logged,
             "total": count_json(&verified.total()),
             "partitions": verified.partitions.iter().map(|(partition, count)| {
