@@ -24,7 +24,7 @@ mod values;
 
 use clap::Subcommand;
 
-pub use self::error::DataError;
+pub use self::{error::DataError, text::quoted};
 
 /// A command for data, with its arguments.
 #[derive(Debug, Subcommand)]

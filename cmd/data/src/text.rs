@@ -36,7 +36,7 @@ pub(crate) fn is_unprintable(c: char) -> bool {
 }
 
 /// Bytes as one word of a shell.
-pub(crate) fn quoted(word: impl AsRef<[u8]>) -> String {
+pub fn quoted(word: impl AsRef<[u8]>) -> String {
     let (word, text) = (word.as_ref(), shown(&word));
     if text.as_bytes() != word {
         return format!("$'{}'", with_escapes(word, r"\x", |c| !c.is_alphanumeric()));
@@ -92,6 +92,8 @@ mod tests {
     #[test]
     fn a_key_stays_text_at_a_terminal_and_in_a_shell() {
         assert_eq!(shown(b"\xc3\xa4\x1b[2J\n\xff"), r"ä\x1B[2J\x0A\xFF");
+        assert_eq!(quoted(""), "''");
+        assert_eq!(quoted(b"it's\xff"), r"$'it\x27s\xFF'");
         assert_eq!(quoted("users/1"), "users/1");
         assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
         assert_eq!(quoted("a'\n"), r"$'a\x27\x0A'");

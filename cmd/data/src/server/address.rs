@@ -92,7 +92,8 @@ impl CommonArgs {
     /// The options with which a suggested command reaches the same server. Each begins with a space.
     pub(crate) fn repeated(&self) -> String {
         let mut words = String::new();
-        if self.url != env::var("TAKO_URL").as_deref().unwrap_or(URL_DEFAULT) {
+        // The variable may be set for this command only, or for the suggested one too.
+        if self.url != URL_DEFAULT || env::var_os("TAKO_URL").is_some() {
             words += &format!(" --url {}", quoted(&self.url));
         }
         for (name, path) in [("tls", &self.tls), ("token-file", &self.token_file)] {

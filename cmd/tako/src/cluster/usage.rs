@@ -2,6 +2,8 @@
 
 use std::{fmt::Write as _, path::Path};
 
+use tako_data::quoted;
+
 use super::{ClusterArgs, ClusterPlan, Folder, Planned, Role};
 use crate::http::Http;
 
@@ -52,9 +54,9 @@ Try a failure: kill a node, then start it again in another terminal (Ctrl-C ther
   kill -9 $(cat {})
   {} {}
 ",
-            quote(&folder.pid_path(&node.id).display().to_string()),
-            quote(&program()),
-            node.arguments.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "),
+            quoted(folder.pid_path(&node.id).display().to_string()),
+            quoted(program()),
+            node.arguments.iter().map(quoted).collect::<Vec<_>>().join(" "),
         );
     }
     out.push_str("\nCtrl-C stops everything.");
@@ -65,7 +67,7 @@ Try a failure: kill a node, then start it again in another terminal (Ctrl-C ther
 fn curl(args: &ClusterArgs) -> String {
     let mut curl = "curl".to_owned();
     if let Some(folder) = &args.tls.tls {
-        let _ = write!(curl, " --cacert {}", quote(&folder.join("ca.pem").display().to_string()));
+        let _ = write!(curl, " --cacert {}", quoted(folder.join("ca.pem").display().to_string()));
     }
     if args.access.tokens.is_some() {
         curl += " -H \"Authorization: Bearer $TAKO_TOKEN\"";
@@ -79,26 +81,4 @@ fn program() -> String {
     let here = std::env::current_dir().ok();
     let below = here.and_then(|here| program.strip_prefix(here).map(Path::to_owned).ok());
     below.unwrap_or(program).display().to_string()
-}
-
-/// Quotes a word for a shell if that is necessary.
-fn quote(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+[]".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', "'\\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn words_are_quoted_where_a_shell_would_misread_them() {
-        assert_eq!(quote("./var/run"), "./var/run");
-        assert_eq!(quote("my var"), "'my var'");
-        assert_eq!(quote("it's"), "'it'\\''s'");
-        assert_eq!(quote(""), "''");
-    }
 }

@@ -82,9 +82,10 @@ impl User {
         String::from_utf8_lossy(&child.wait_with_output().expect("it ends").stdout).into_owned()
     }
 
-    /// Runs the command that a text suggests for an undo.
+    /// Runs the command that a text suggests for an undo. It must name the cluster that the variables named.
     fn undo(&self, said: &str) {
         let hint = said.lines().find(|line| line.contains("to undo this")).expect(said);
+        assert!(hint.contains(&self.url) || hint.contains(&self.coordinator), "{hint}");
         self.must(&hint[hint.find("tako ").expect(hint)..]);
     }
 }

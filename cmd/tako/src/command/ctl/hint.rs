@@ -2,42 +2,37 @@
 
 use std::{env, ffi::OsStr, os::unix::ffi::OsStrExt as _};
 
+use tako_data::quoted;
+
 use crate::{
     command::coordinators::{COORDINATOR, COORDINATOR_DEFAULT, ToAskArgs},
     security::TlsArgs,
 };
-
-/// A word as a shell reads it.
-pub(super) fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
-/// [`quoted`] for a name that may not be UTF-8.
-pub(super) fn quoted_bytes(name: &[u8]) -> String {
-    match std::str::from_utf8(name) {
-        Ok(text) => quoted(text),
-        Err(_) => format!("$'{}'", name.escape_ascii()),
-    }
-}
 
 /// An option with a space before it, or nothing if it has no value.
 pub(super) fn option(name: &str, value: Option<impl AsRef<OsStr>>) -> String {
     let Some(value) = value else { return String::new() };
     let bytes = value.as_ref().as_bytes();
     let between = if bytes.starts_with(b"-") { '=' } else { ' ' };
-    format!(" --{name}{between}{}", quoted_bytes(bytes))
+    format!(" --{name}{between}{}", quoted(bytes))
 }
 
-/// The options that lead another command to these coordinators, except those that variables or defaults supply.
+/// The option `--url`, without a user and a password. That is a token, and output often ends up in logs.
+pub(super) fn url_option(url: Option<&str>) -> String {
+    let public = url.map(|url| {
+        let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
+        let user_end = rest.split('/').next().and_then(|authority| authority.rfind('@'));
+        format!("{scheme}{}", &rest[user_end.map_or(0, |at| at + 1)..])
+    });
+    option("url", public)
+}
+
+/// The options that lead another command to these coordinators. They repeat what variables gave, because a variable
+/// may have been set for one command only.
 pub(super) fn coordinator_options(named: &ToAskArgs, tls: &TlsArgs) -> String {
-    let usual = env::var(COORDINATOR).unwrap_or_else(|_| COORDINATOR_DEFAULT.to_owned());
-    let addresses = Some(named.coordinator.join(",")).filter(|it| *it != usual);
-    let folder = tls.tls.as_ref().filter(|it| env::var_os("TAKO_TLS") != Some(it.into()));
-    option("coordinator", addresses) + &option("tls", folder)
+    let addresses = Some(named.coordinator.join(","))
+        .filter(|it| it != COORDINATOR_DEFAULT || env::var_os(COORDINATOR).is_some());
+    option("coordinator", addresses) + &option("tls", tls.tls.as_ref())
 }
 
 #[cfg(test)]
@@ -45,9 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_of_any_bytes_is_one_word_for_the_shell() {
-        assert_eq!(quoted_bytes(b"a b"), "'a b'");
-        assert_eq!(quoted_bytes(b"it's\xff"), r"$'it\'s\xff'");
+    fn a_password_in_a_url_is_not_repeated() {
+        assert_eq!(url_option(Some("https://ann:secret@a:1/x@y")), " --url 'https://a:1/x@y'");
+        assert_eq!(url_option(Some("ann:secret@a:1")), " --url a:1");
+        assert_eq!(url_option(Some("http://a:1")), " --url http://a:1");
     }
 
     #[test]

@@ -9,12 +9,13 @@ use std::{
 use clap::Args;
 use serde_json::json;
 use tako_coordinator::{FOREIGN, cluster_of, is_foreign};
+use tako_data::quoted;
 use tako_flatbuf::NodeState;
 use tako_types::{NodeId, config::Published};
 use tokio::time::sleep;
 
 use super::{
-    hint::{coordinator_options, option, quoted},
+    hint::{coordinator_options, option},
     layout::{Place, moved, place, rpc_address, unknown},
 };
 use crate::{
@@ -115,7 +116,7 @@ async fn running_warning(
         node.rpc_address()
     );
     if let Some(http) = node.http_address() {
-        let place = quoted(&format!("{http}:{}", node.rpc_port));
+        let place = quoted(format!("{http}:{}", node.rpc_port));
         let options = coordinator_options(&given.named, &given.ask.tls)
             + &option("token-file", given.ask.token_file.as_ref());
         text += &format!(". To undo this: tako ctl replace {id} {place}{options}");

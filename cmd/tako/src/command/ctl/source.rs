@@ -17,7 +17,7 @@ use tako_types::{
 };
 use tako_undo::{History, UndoError};
 
-use super::hint::{coordinator_options, option};
+use super::hint::{coordinator_options, option, url_option};
 use crate::{
     command::{
         check,
@@ -80,7 +80,7 @@ impl StoreArgs {
             option("store", self.store.as_ref()),
             option("config", self.config.as_ref()),
             coordinator_options(&self.named, &self.tls),
-            option("url", url),
+            url_option(url),
             option("token-file", token_file),
         ]
         .concat()

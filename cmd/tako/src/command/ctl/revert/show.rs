@@ -3,10 +3,11 @@
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _};
 
 use serde_json::{Value, json};
+use tako_data::quoted;
 use tako_segments::format_time;
 use tako_undo::{Action, Counts, Event, Order, Report};
 
-use super::super::hint::{option, quoted_bytes};
+use super::super::hint::option;
 use crate::{
     command::output::{Output, print, print_json},
     failure::Failure,
@@ -138,7 +139,7 @@ impl<'a> Shown<'a> {
             {
                 eprintln!(
                     "no {kind} matches {}, neither at that time nor now; check the spelling{more}",
-                    quoted_bytes(name)
+                    quoted(name)
                 );
             }
         }
