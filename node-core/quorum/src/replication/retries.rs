@@ -123,7 +123,8 @@ impl Tries {
         // The pause varies, so that requests that failed together do not come back together.
         let part = u32::try_from(now_micros % 64).unwrap_or(0);
         let pause = self.pause + self.pause * part / 64;
-        if !helps_to_repeat(&error) || self.left() <= pause {
+        // The next try needs time for its answer. Otherwise a write that surely failed ends with an unknown outcome.
+        if !helps_to_repeat(&error) || self.left() <= pause + self.pause / 2 {
             return Err(error);
         }
         tracing::debug!("tried again after {pause:?}: {error}");
@@ -137,4 +138,20 @@ impl Tries {
 fn helps_to_repeat(error: &RequestError) -> bool {
     use ErrorKind::{Busy, Conflict, StaleEpoch, Unavailable};
     matches!(error.kind(), Busy | Conflict | StaleEpoch | Unavailable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn no_try_begins_just_before_the_deadline() {
+        let error = || RequestError::TooFewVotes { got: 1, need: 2, reason: String::new() };
+        for micros in 0..64 {
+            let mut tries = Tries::until(Instant::now() + Duration::from_secs(2));
+            while tries.pause_after(error(), micros).await.is_ok() {}
+            let left = tries.left();
+            assert!(PAUSE_MAX / 4 <= left && left < 2 * PAUSE_MAX, "{micros}: {left:?}");
+        }
+    }
 }
