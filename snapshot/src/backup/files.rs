@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     AT_ONCE, Backup, BackupError, Backups, HeldStep, Logged,
-    create::DOCUMENT,
+    create::{DOCUMENT, FOLDER},
     document::{FORMAT, Hex, check_format, read, text},
 };
 use crate::{SnapshotError, snapshots::bounded};
@@ -79,23 +79,58 @@ impl Backups {
         }
     }
 
+    /// False if the backup is of an earlier release, or has lost its checksums.
+    ///
+    /// # Errors
+    /// [`BackupError`] of the store; [`BackupError::Invalid`] if they are unreadable, or the document has changed.
+    pub async fn has_checksums(&self, backup: &Backup) -> Result<bool, BackupError> {
+        Ok(self.saved_checksums(backup).await?.is_some())
+    }
+
     /// The checksums of the manifests, if the backup has any. Fails if its document has changed.
-    pub(super) async fn saved_checksums(
+    async fn saved_checksums(
         &self,
         backup: &Backup,
     ) -> Result<Option<BTreeMap<u16, Hex>>, BackupError> {
+        let path = match self.read_checksums(backup).await? {
+            Some(saved) if saved.document == checksum_of(backup) => {
+                return Ok(Some(saved.manifests));
+            }
+            Some(_) => Some(self.checksums_path(backup)),
+            None => self.checksums_of_another_time(backup).await?,
+        };
+        let Some(path) = path else { return Ok(None) };
+        let document = self.object(&backup.name, DOCUMENT);
+        Err(BackupError::Invalid(format!(
+            "{document} does not have the checksum in {path}, so one of them is damaged; use another backup"
+        )))
+    }
+
+    /// Finds the checksums of a document whose time has changed. Those of a deleted backup of this name do not match.
+    async fn checksums_of_another_time(
+        &self,
+        backup: &Backup,
+    ) -> Result<Option<Path>, BackupError> {
+        let start = format!("{CHECKSUMS}-");
+        for object in self.store().names(&format!("{FOLDER}/{}", backup.name)).await? {
+            let Some(Ok(created_micros)) = object.strip_prefix(&start).map(str::parse) else {
+                continue;
+            };
+            let then = Backup { created_micros, ..backup.clone() };
+            if self.read_checksums(&then).await?.is_some_and(|it| it.document == checksum_of(&then))
+            {
+                return Ok(Some(self.checksums_path(&then)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_checksums(&self, backup: &Backup) -> Result<Option<Checksums>, BackupError> {
         let path = self.checksums_path(backup);
         let Some(bytes) = self.store().read(&path).await? else { return Ok(None) };
-        let saved = read(&bytes)
-            .and_then(|saved: Checksums| check_format(saved.format).map(|()| saved))
-            .map_err(|what| BackupError::Invalid(format!("{path} is damaged: {what}")))?;
-        if saved.document != checksum_of(backup) {
-            let document = self.object(&backup.name, DOCUMENT);
-            return Err(BackupError::Invalid(format!(
-                "{document} does not have the checksum in {path}, so one of them is damaged; use another backup"
-            )));
-        }
-        Ok(Some(saved.manifests))
+        read(&bytes)
+            .and_then(|saved: Checksums| check_format(saved.format).map(|()| Some(saved)))
+            .map_err(|what| BackupError::Invalid(format!("{path} is damaged: {what}")))
     }
 
     /// Checks the files of one step, and returns the checksum of its manifest.

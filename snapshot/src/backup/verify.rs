@@ -82,7 +82,7 @@ impl Backups {
     ) -> Result<Verified, BackupError> {
         self.check_configuration(backup)?;
         let earlier = self.counts(backup).await?;
-        let has_checksums = self.saved_checksums(backup).await?.is_some();
+        let has_checksums = self.has_checksums(backup).await?;
         let mut readable = backup.partitions.clone();
         let damaged_files = self.damaged_files(backup, readable.clone()).await?;
         readable.retain(|p, _| !damaged_files.contains_key(p));

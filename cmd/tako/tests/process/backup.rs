@@ -264,7 +264,11 @@ fn a_verification_notices_a_changed_document_and_lost_checksums() {
     let path = store.join("backups/logged/document");
     let text = std::fs::read_to_string(&path).expect("read");
     let document: serde_json::Value = text.parse().expect("JSON");
-    for (key, value) in [("partitions_log2", 12.into()), ("partitions", serde_json::json!([]))] {
+    for (key, value) in [
+        ("created_micros", 7.into()),
+        ("partitions_log2", 12.into()),
+        ("partitions", serde_json::json!([])),
+    ] {
         let mut changed = document.clone();
         changed[key] = value;
         std::fs::write(&path, changed.to_string()).expect("written");

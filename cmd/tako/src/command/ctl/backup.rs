@@ -254,10 +254,7 @@ async fn verify(args: NamedArgs) -> Result<ExitCode, Failure> {
     backups.close().await;
     let verified = outcome?;
     if !verified.has_checksums {
-        eprintln!(
-            "warning: no checksums belong to this backup, so its list of files was not checked. Unless release 0.2.0 \
-             or an earlier one made it, they are lost or its document is damaged; make a new backup"
-        );
+        warn_of_no_checksums();
     }
     match args.common.output {
         Output::Json => print_json(&json!({
@@ -283,9 +280,16 @@ async fn verify(args: NamedArgs) -> Result<ExitCode, Failure> {
     };
     let (count, name) = (verified.damage.len(), &args.name);
     let text = format!(
-        "the backup {name} is damaged in {count} partitions; partition {partition}: {what}"
+        "the backup {name} is damaged in {count} of its partitions; partition {partition}: {what}"
     );
     Err(Failure::new(ErrorKind::Corrupt, text))
+}
+
+pub(super) fn warn_of_no_checksums() {
+    eprintln!(
+        "warning: no checksums belong to this backup, so its list of files was not checked. Unless release 0.2.0 \
+         or an earlier one made it, they are lost, and records may be missing too"
+    );
 }
 
 fn print_verified(verified: &Verified) {

@@ -31,7 +31,7 @@ use tako_types::{
 use tako_undo::{History, State, parse_time};
 
 use super::{
-    backup::{count_json, gaps_json, print_counts},
+    backup::{count_json, gaps_json, print_counts, warn_of_no_checksums},
     source::{Accepts, Source, StoreArgs, narrator},
 };
 use crate::{
@@ -148,6 +148,11 @@ pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
         Some(name) => Some(backups.find(name).await?),
         None => None,
     };
+    if let Some(backup) = &backup
+        && !backups.has_checksums(backup).await?
+    {
+        warn_of_no_checksums();
+    }
     let new_config = args.new_config.as_ref().map(check::load).transpose()?;
     let partitions = match (args.partitions, &new_config) {
         (Some(asked), Some(config)) if asked != config.partitions => {
