@@ -1,6 +1,6 @@
 //! `tako rm`: deletes named values or a prefix, and tells how to undo that.
 
-use std::{ffi::OsString, os::unix::ffi::OsStrExt as _};
+use std::{env, ffi::OsString, os::unix::ffi::OsStrExt as _};
 
 use clap::Args;
 use serde_json::json;
@@ -139,7 +139,7 @@ impl RmArgs {
         let deletion =
             sent.map_err(|it| it.if_status(412, "it has another version, so it stays"))?;
         if tally.count(deletion.is_superseded) && !tally.lacks_history {
-            tally.undo.extend(self.undo("key", key, deletion.before_micros));
+            tally.undo.push(self.undo("key", key, deletion.before_micros));
         }
         Ok(())
     }
@@ -161,7 +161,7 @@ impl RmArgs {
                 // One deletion goes first and is not repeated, so that its time is before that of all others.
                 let deletion = delete_once(server, first, None)?;
                 if tally.count(deletion.is_superseded) && !tally.lacks_history {
-                    tally.undo.extend(self.undo("prefix", prefix, deletion.before_micros));
+                    tally.undo.push(self.undo("prefix", prefix, deletion.before_micros));
                 }
                 rest = others;
             }
@@ -179,15 +179,18 @@ impl RmArgs {
     }
 
     /// The command that goes back to this time. It is shown at once, because the user may interrupt the
-    /// rest. `None` for a key that `revert` cannot name.
-    fn undo(&self, option: &str, subject: &[u8], micros: u64) -> Option<String> {
-        let subject = quoted(std::str::from_utf8(subject).ok()?);
-        let (at, server) = (exact_time(micros), self.common.repeated());
+    /// rest.
+    fn undo(&self, option: &str, subject: &[u8], micros: u64) -> String {
+        let subject = quoted(subject);
+        let (at, mut server) = (exact_time(micros), self.common.repeated());
+        if let Some(coordinator) = env::var_os("TAKO_COORDINATOR").filter(|it| !it.is_empty()) {
+            server += &format!(" --coordinator {}", quoted(coordinator.as_bytes()));
+        }
         let command = format!("tako ctl revert --at {at} --{option}={subject}{server}");
         if self.common.format == Format::Text {
             note(format!("to undo this: {command}"));
         }
-        Some(command)
+        command
     }
 
     fn report(&self, tally: &Tally) -> Result<()> {

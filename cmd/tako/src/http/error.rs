@@ -39,6 +39,8 @@ impl HttpError {
         let cause = innermost(error);
         if error.is_builder() {
             Self::Malformed(cause)
+        } else if error.is_connect() && cause.contains("InvalidContentType") {
+            Self::Unreachable("it does not use TLS, but this command does".to_owned())
         } else if error.is_connect() {
             Self::Unreachable(cause)
         } else if cause.contains("invalid HTTP version") {

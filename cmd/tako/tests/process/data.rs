@@ -85,7 +85,10 @@ impl User {
     /// Runs the command that a text suggests for an undo. It must name the cluster that the variables named.
     fn undo(&self, said: &str) {
         let hint = said.lines().find(|line| line.contains("to undo this")).expect(said);
-        assert!(hint.contains(&self.url) || hint.contains(&self.coordinator), "{hint}");
-        self.must(&hint[hint.find("tako ").expect(hint)..]);
+        assert!(hint.contains("--url") || hint.contains("--coordinator"), "{hint}");
+        let command = &hint[hint.find("tako ").expect(hint)..];
+        let has_store = command.contains("--coordinator") || command.contains("--store");
+        assert!(has_store || command.starts_with("tako db"), "{hint}");
+        self.must(&format!("unset TAKO_URL TAKO_COORDINATOR; {command}"));
     }
 }

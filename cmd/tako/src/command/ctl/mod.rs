@@ -24,6 +24,7 @@ mod servers;
 mod source;
 mod stat;
 mod status;
+mod target;
 mod value;
 mod watch;
 

@@ -18,14 +18,10 @@ use tokio::time::Instant;
 
 use self::show::Shown;
 use super::{
-    servers::AtUrl,
     source::{Accepts, StoreArgs},
+    target::Target,
 };
-use crate::{
-    command::{coordinators::CoordinatorsArgs, output::Output},
-    failure::Failure,
-    security::AskArgs,
-};
+use crate::{command::output::Output, failure::Failure};
 
 /// Arguments of `tako ctl revert`.
 #[derive(Debug, Args)]
@@ -124,12 +120,9 @@ impl RevertArgs {
 pub(super) async fn run(args: RevertArgs) -> Result<ExitCode, Failure> {
     let (started, order) = (Instant::now(), args.order());
     let source = args.source.open().await?;
-    let ask = AskArgs { tls: args.source.tls.clone(), token_file: args.token_file.clone() };
-    let cluster =
-        AtUrl::new(args.url.clone(), CoordinatorsArgs::new(args.source.named.clone(), ask));
-    let server = cluster.of_cluster(source.store.cluster_id(None).await?).servers().await?;
-    let options = args.source.undo_options(args.url.as_deref(), args.token_file.as_deref());
-    let shown = RefCell::new(Shown::new(&order, args.output, options));
+    let target = Target::new(&args.source, &source, args.url.clone(), args.token_file.clone());
+    let server = target.server.of_cluster(source.store.cluster_id(None).await?).servers().await?;
+    let shown = RefCell::new(Shown::new(&order, args.output, target.undo_options));
     let outcome = source
         .with_history(
             &args.source.tls,

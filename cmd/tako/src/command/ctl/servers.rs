@@ -87,6 +87,21 @@ impl AtUrl {
         servers.in_turn(ask).await
     }
 
+    /// The URL of a server, if all that answer a GET of this path belong to another cluster.
+    pub(super) async fn foreign_url(&self, path: &str) -> Result<Option<String>, Failure> {
+        let (Servers { http, urls, .. }, mut foreign) = (self.servers().await?, None);
+        for url in urls {
+            let request = http.at(Method::GET, format!("{url}/{path}")).timeout(DEADLINE);
+            match request.send_for_any_status().await.map(|answer| answer.status()) {
+                Ok(StatusCode::MISDIRECTED_REQUEST) => foreign = foreign.or(Some(url)),
+                Ok(_) => return Ok(None),
+                // The request that follows reports this.
+                Err(_) => {}
+            }
+        }
+        Ok(foreign)
+    }
+
     /// Looks the servers up once, for many requests.
     pub(super) async fn servers(&self) -> Result<Servers, Failure> {
         let http = Http::new(&self.coordinators.ask)?;

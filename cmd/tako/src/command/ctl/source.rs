@@ -1,9 +1,6 @@
 //! The cluster that a command works on: its store, and the configuration in force there.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{path::PathBuf, sync::Arc};
 
 use clap::Args;
 use tako_coordinator::RECORDS;
@@ -17,7 +14,7 @@ use tako_types::{
 };
 use tako_undo::{History, UndoError};
 
-use super::hint::{coordinator_options, option, url_option};
+use super::target::CoordinatorOrigin;
 use crate::{
     command::{
         check,
@@ -32,10 +29,13 @@ use crate::{
 pub(super) struct StoreArgs {
     /// The object store: s3://BUCKET/PREFIX (or gs://, az://), file:///FOLDER or a folder [default: that of the coordinators]
     #[arg(long, value_name = "URL")]
-    store: Option<String>,
+    pub(super) store: Option<String>,
     /// A configuration file; its `store` is used if --store is not given
     #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
+    // It comes before `named`, which takes the option out of the parsed arguments.
+    #[command(flatten)]
+    pub(super) origin: CoordinatorOrigin,
     /// Without --store and --config, these coordinators name the store.
     #[command(flatten)]
     pub(super) named: ToAskArgs,
@@ -74,18 +74,6 @@ fn opened(settings: &StoreSettings, url: &str) -> Result<(StoreSettings, Store),
 }
 
 impl StoreArgs {
-    /// The options that lead `tako ctl revert` to the same store and cluster.
-    pub(super) fn undo_options(&self, url: Option<&str>, token_file: Option<&Path>) -> String {
-        [
-            option("store", self.store.as_ref()),
-            option("config", self.config.as_ref()),
-            coordinator_options(&self.named, &self.tls),
-            url_option(url),
-            option("token-file", token_file),
-        ]
-        .concat()
-    }
-
     /// Opens the store that the coordinators use, or else the one that they publish. `file` gets their configuration.
     async fn store_of_coordinators(
         &self,

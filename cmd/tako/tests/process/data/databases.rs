@@ -52,3 +52,33 @@ fn a_database_goes_out_and_in_and_each_hint_undoes_its_change() {
     assert_eq!(user.must("tako db rm --prefix sh --purge"), "purged shop\npurged shop-old\n");
     assert_eq!(user.must("tako db ls; tako db ls --deleted"), "a b/?\n");
 }
+
+#[test]
+fn a_backup_overwrites_a_database_of_another_cluster_only_if_a_flag_names_that() {
+    let clusters = [Cluster::started(1), Cluster::started(1)];
+    let [own, other] = clusters.each_ref().map(User::of);
+    let number =
+        |user: &User| user.must("tako sql shop --format csv -c 'SELECT n FROM t' | tail -1");
+    let numbers = || [&own, &other].map(|user| number(user).trim().to_owned());
+    own.must("tako sql -w shop -c 'CREATE TABLE t AS SELECT 1 n'; tako ctl backup create b");
+    own.must("tako sql -w shop -c 'UPDATE t SET n = 2'");
+    other.must("tako sql -w shop -c 'CREATE TABLE t AS SELECT 3 n'");
+    let (store, config) = (clusters[0].var().join("store"), clusters[0].config());
+    let restore =
+        format!("tako ctl restore --database shop --backup b --store {}", store.display());
+
+    other.fails(&restore, 2, "belongs to another cluster");
+    for (user, line, restored) in [
+        (&other, format!("{restore} --url {}", other.url), ["2", "1"]),
+        (&other, format!("{restore} --coordinator {}", other.coordinator), ["2", "1"]),
+        (&other, format!("{restore} --as copy"), ["2", "3"]),
+        (&other, format!("{restore} --config {}", config.display()), ["1", "3"]),
+        (&own, format!("unset TAKO_COORDINATOR; {restore}"), ["1", "3"]),
+    ] {
+        let said = user.must(&line);
+        assert_eq!(numbers(), restored, "{line}");
+        user.undo(&said);
+        assert_eq!(numbers(), ["2", "3"], "{said}");
+    }
+    assert_eq!(other.must("tako db ls"), "shop\n");
+}

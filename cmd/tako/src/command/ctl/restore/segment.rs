@@ -8,6 +8,7 @@ use std::{io, path::PathBuf, process::ExitCode, time::Duration};
 use clap::Args;
 use futures::stream;
 use serde_json::{Value, json};
+use tako_data::quoted;
 use tako_flatbuf::Record;
 use tako_segments::{Moment, SegmentError, SegmentId, SqliteFile, format_time, parse_moment};
 use tako_snapshot::backup::{BackupError, BackupName};
@@ -15,17 +16,19 @@ use tako_types::{Clock as _, ErrorKind, Kind, NAMESPACE_SEGMENTS, StoredKey, Sys
 use tako_undo::{History, point_of};
 
 use super::{
-    super::{hint::option, servers::AtUrl, source::Source},
+    super::{
+        backup::warn_of_no_checksums,
+        hint::{option, url_option},
+        servers::AtUrl,
+        source::Source,
+        target::Target,
+    },
     RestoreArgs,
 };
 use crate::{
-    command::{
-        coordinators::CoordinatorsArgs,
-        output::{Output, print, print_json},
-    },
+    command::output::{Output, print, print_json},
     failure::Failure,
     http::{Body, Method, Request, escaped, header},
-    security::AskArgs,
 };
 
 const PIECE_BYTES: u64 = 1 << 20;
@@ -70,39 +73,46 @@ struct Work<'a> {
     /// The same id, unless `--as` names another one.
     target: SegmentId,
     server: AtUrl,
+    /// True if the target is in another cluster than the backup, and did not exist there.
+    is_new: bool,
 }
 
 pub(super) async fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     let SegmentArgs { segment, new_id, url, token_file } = &args.one;
     let incomplete = || Failure::invalid("give --to, or --database with --backup or --at");
-    let segment = segment.as_ref().ok_or_else(incomplete)?;
-    let ask = AskArgs { tls: args.source.tls.clone(), token_file: token_file.clone() };
-    let server = AtUrl::new(url.clone(), CoordinatorsArgs::new(args.source.named.clone(), ask));
+    let segment = segment
+        .as_ref()
+        .filter(|_| args.snapshot.is_some() || args.at.is_some())
+        .ok_or_else(incomplete)?;
     let (id, target) = (
         SegmentId::new(segment.as_bytes())?,
         SegmentId::new(new_id.as_ref().unwrap_or(segment).as_bytes())?,
     );
-    let mut work = Work { args, id, target, server };
+    let source = args.source.open().await?;
+    let cluster = Target::new(&args.source, &source, url.clone(), token_file.clone());
+    let server = cluster.server.of_cluster(source.store.cluster_id(None).await?);
+    let (mut work, mut foreign) = (Work { args, id, target, server, is_new: false }, None);
     let (mut told, mut text) = match (&args.snapshot, &args.at) {
         (Some(backup), _) => {
-            let file = read(&args.source.open().await?, backup, &work.id).await?;
+            let file = read(&source, backup, &work.id).await?;
+            foreign = work.foreign_url(cluster.is_explicit).await?;
+            if foreign.is_some() {
+                work.server = work.server.of_cluster(None);
+                let present = work.server.ask(Method::HEAD, &path_of(&work.target), |it| it).await;
+                work.is_new = present.is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            }
             let (backup, bytes) = (backup.as_str(), file.bytes());
             work.upload(&file).await?;
             (json!({ "snapshot": backup, "bytes": bytes }), format!("from {backup}: {bytes} bytes"))
         }
-        (None, Some(at)) => {
-            let source = args.source.open().await?;
-            work.server = work.server.of_cluster(source.store.cluster_id(None).await?);
-            work.restore_time(&source, at).await?
-        }
+        (None, Some(at)) => work.restore_time(&source, at).await?,
         (None, None) => return Err(incomplete()),
     };
     let target = work.target.as_str();
     let undo = work.undo_time().await;
     if let Some(undo) = &undo {
-        let options = args.source.undo_options(url.as_deref(), token_file.as_deref());
-        let database = option("database", Some(target));
-        text += &format!("\nto undo this: tako ctl revert --at {undo}{options}{database}");
+        let command = work.undo_command(undo, &cluster.undo_options, foreign.as_deref());
+        text += &format!("\nto undo this: {command}");
     }
     (told["segment"], told["undo"]) = (target.into(), undo.into());
     match args.output {
@@ -117,6 +127,36 @@ fn path_of(id: &SegmentId) -> String {
 }
 
 impl Work<'_> {
+    /// The URL of the server, if the backup is of another cluster. Then only a flag can order an overwrite, because a
+    /// variable or a default may lead there by mistake.
+    async fn foreign_url(&self, is_explicit: bool) -> Result<Option<String>, Failure> {
+        let path = format!("{}?history", path_of(&self.target));
+        let Some(url) = self.server.foreign_url(&path).await? else { return Ok(None) };
+        if !is_explicit && self.args.one.new_id.is_none() {
+            return Err(Failure::invalid(
+                "the backup belongs to another cluster than the one that this command reached, so nothing was \
+                 changed; name the cluster to write to by --url or --coordinator",
+            ));
+        }
+        eprintln!(
+            "warning: the backup belongs to another cluster than the one that gets the database"
+        );
+        Ok(Some(url))
+    }
+
+    fn undo_command(&self, at: &str, options: &str, foreign_url: Option<&str>) -> String {
+        let id = self.target.as_str();
+        if foreign_url.is_none() {
+            return format!("tako ctl revert --at {at}{options}{}", option("database", Some(id)));
+        }
+        // A revert would need the store of that cluster.
+        let options = url_option(foreign_url)
+            + &option("tls", self.args.source.tls.tls.as_ref())
+            + &option("token-file", self.args.one.token_file.as_ref());
+        let action = if self.is_new { "rm".to_owned() } else { format!("restore --at {at}") };
+        format!("tako db {action}{options} -- {}", quoted(id))
+    }
+
     /// Restores a time or a mark. Returns the outcome as JSON and as text.
     async fn restore_time(&self, source: &Source, at: &str) -> Result<(Value, String), Failure> {
         let now = SystemClock.now_micros();
@@ -213,6 +253,9 @@ impl Work<'_> {
 async fn read(source: &Source, backup: &BackupName, id: &SegmentId) -> Result<SqliteFile, Failure> {
     let backups = source.backups().await?;
     let backup = backups.find(backup).await?;
+    if !backups.has_checksums(&backup).await? {
+        warn_of_no_checksums();
+    }
     let head = StoredKey::new(NAMESPACE_SEGMENTS, id.as_str().as_bytes());
     let partition = head
         .map_err(|error| Failure::invalid(error.to_string()))?
