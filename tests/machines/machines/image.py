@@ -65,7 +65,7 @@ echo u > /proc/sysrq-trigger
 sleep 5
 echo {DONE}
 """
-SECOND_STAGE_SECONDS_MAX = 3600
+SECOND_STAGE_SECONDS_MAX = 3 * 3600
 
 
 @dataclass(frozen=True)
