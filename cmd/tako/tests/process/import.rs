@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     sql::rows,
-    support::{Cluster, http, tako},
+    support::{Cluster, http, http_with, tako},
 };
 
 fn post(port: u16, path: &str, body: &str) -> (u16, String) {
@@ -73,6 +73,27 @@ fn vacuum_shortens_a_database_and_keeps_its_rows() {
     for missing in ["/sql/typo", "/sql/typo?create=off"] {
         assert_eq!(post(port, missing, "VACUUM").0, 404);
     }
+}
+
+#[test]
+fn vacuum_runs_once_for_each_idempotency_key() {
+    let cluster = Cluster::started(3);
+    let port = cluster.proxy;
+    let send = |key: &str, sql: &str| {
+        let header = format!("Idempotency-Key: {key}\r\n");
+        http_with("POST", port, "/sql/a", &header, sql.as_bytes()).expect("an answer").0
+    };
+    let has_free_pages = || rows(port, "a", "PRAGMA freelist_count") != "0";
+    let schema = "CREATE TABLE t (pad, v F32_BLOB(2)); CREATE INDEX i ON t (libsql_vector_idx(v)); \
+                  CREATE VIRTUAL TABLE words USING fts5(x); CREATE TABLE u (x CHECK (x REGEXP 'a'))";
+    rows(port, "a", schema);
+    for (key, runs) in [("first", true), ("first", false), ("second", true), ("first", false)] {
+        rows(port, "a", "INSERT INTO t (pad) VALUES (zeroblob(100000)); DELETE FROM t");
+        assert_eq!((send(key, "VACUUM"), !has_free_pages()), (200, runs), "{key}");
+    }
+    assert_eq!(send("first", "DROP TABLE t"), 422);
+    assert_eq!((send("third", "DROP TABLE u"), send("third", "VACUUM")), (200, 422));
+    assert_eq!(rows(port, "a", "PRAGMA integrity_check"), "ok");
 }
 
 #[test]

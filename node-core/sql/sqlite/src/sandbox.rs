@@ -45,6 +45,7 @@ mod filters {
         libc::SYS_close,
         libc::SYS_fstat,
         libc::SYS_ftruncate,
+        libc::SYS_lseek,
         libc::SYS_pread64,
         libc::SYS_pwrite64,
         libc::SYS_read,

@@ -9,6 +9,7 @@ mod check;
 mod dump;
 mod extensions;
 mod failure;
+mod once;
 mod params;
 mod prepared;
 mod private;
@@ -37,7 +38,6 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, config::DbConfig, limits::Limit};
 use serde::{Deserialize, Serialize};
 pub use serde_json::Value;
-use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::text::may_change_rows;
 pub use self::{
@@ -47,11 +47,7 @@ pub use self::{
     results::with_segment,
     vacuum::{VACUUM_MILLIS, is_vacuum},
 };
-use self::{
-    extensions::VectorIndexes,
-    failure::{Failure, unsent},
-    prepared::KeptStatements,
-};
+use self::{extensions::VectorIndexes, failure::Failure, prepared::KeptStatements};
 use crate::{
     Packed, Program, Statement,
     database::Database,
@@ -65,17 +61,6 @@ use crate::{
 const TEMPORARY: &str = "cannot use a temporary file";
 /// Steps of SQLite's virtual machine between two looks at the clock.
 const STEPS_PER_LOOK: i32 = 10_000;
-/// Longest answer that is kept for a repeated request.
-const KEPT_ANSWER_BYTES_MAX: usize = 64 << 10;
-/// Time for which requests with a key are remembered.
-const REMEMBERED_SECONDS: i64 = 24 * 3600;
-/// The table of these requests. The index finds the expired ones.
-const REQUESTS: &str = "CREATE TABLE IF NOT EXISTS tako_requests \
-    (key TEXT PRIMARY KEY, body INTEGER, at INTEGER, answer BLOB) WITHOUT ROWID; \
-    CREATE INDEX IF NOT EXISTS tako_requests_at ON tako_requests (at)";
-/// Forgets some expired requests: more than a script adds, but not a whole day's at once.
-const FORGET: &str =
-    "DELETE FROM tako_requests WHERE key IN (SELECT key FROM tako_requests WHERE at < ?1 LIMIT 16)";
 
 /// Sizes that a script may reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,6 +149,7 @@ pub struct Script {
     #[serde(skip_serializing_if = "Not::not")]
     pub is_check: bool,
     /// Runs no statements, but returns a compact copy of the database as its rows. It never goes to another node.
+    /// The copy remembers `key`. There are no rows if the database knows that key already.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_copy: bool,
     /// Runs no statements, but returns the database as SQL. Earlier releases run `sql`, which must therefore fail.
@@ -534,78 +520,13 @@ impl Session {
         match &script.key {
             _ if script.is_copy => {
                 transaction.changes_connection = true;
-                self.send_compact_copy(sink).map(|()| Summary::default())
+                self.send_compact_copy(script, sink).map(|()| Summary::default())
             }
             _ if script.is_check => self.check(sink).map(|()| Summary::default()),
             Some(key) if !script.is_read_only => self.run_once(script, key, sink, transaction),
             _ => self.run_statements(script, sink, transaction),
         }
     }
-
-    fn used_pages(&self) -> Result<i64, Failure> {
-        let sql =
-            "SELECT page_count - freelist_count FROM pragma_page_count, pragma_freelist_count";
-        Ok(self.guard.trusting(|| self.connection.query_row(sql, [], |row| row.get(0)))?)
-    }
-
-    /// Runs a request with a key, unless it was run before.
-    fn run_once(
-        &self,
-        script: &Script,
-        key: &str,
-        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-        transaction: &mut Transaction,
-    ) -> Result<Summary, Failure> {
-        self.connection.execute_batch(REQUESTS)?;
-        let frees_room = script.bounds.quota_bytes.is_some() && text::only_deletes(&script.sql);
-        let used_before = frees_room.then(|| self.used_pages()).transpose()?;
-        let body = digest(script);
-        let known = self
-            .connection
-            .prepare_cached("SELECT body, answer FROM tako_requests WHERE key = ?1")?
-            .query_row([key], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, Option<Vec<u8>>>(1)?)));
-        match known {
-            Ok((known, _)) if known != body => return Err(ScriptError::KeyReused.into()),
-            Ok((_, Some(answer))) if !script.format.may_have_written(&answer) => {
-                return Err(ScriptError::KeyReused.into());
-            }
-            Ok((_, answer)) => {
-                sink(&answer.unwrap_or_default()).map_err(|error| unsent(&error))?;
-                return Ok(Summary { changes: 0, is_repeated: true });
-            }
-            Err(rusqlite::Error::QueryReturnedNoRows) => {}
-            Err(error) => return Err(error.into()),
-        }
-        let mut answer = Vec::new();
-        let mut kept = |piece: &[u8]| {
-            if answer.len() <= KEPT_ANSWER_BYTES_MAX {
-                answer.extend_from_slice(piece);
-            }
-            sink(piece)
-        };
-        let summary = self.run_statements(script, &mut kept, transaction)?;
-        let answer = Some(answer).filter(|answer| answer.len() <= KEPT_ANSWER_BYTES_MAX);
-        // A customer above the quota must be able to delete, although the note takes room. Each such note costs a row.
-        if let Some(before) =
-            used_before.filter(|_| answer.as_ref().is_none_or(|it| it.len() < 1_024))
-        {
-            let after = self.used_pages()?;
-            if after < before || (after == before && 0 < summary.changes) {
-                self.database.lock().set_bounds(Bounds { quota_bytes: None, ..script.bounds });
-            }
-        }
-        let now = script.now_seconds;
-        self.connection.prepare_cached(FORGET)?.execute([now - REMEMBERED_SECONDS])?;
-        self.connection
-            .prepare_cached("INSERT INTO tako_requests VALUES (?1, ?2, ?3, ?4)")?
-            .execute((key, body, now, answer))?;
-        Ok(summary)
-    }
-}
-
-/// A number for the content of a request, by which a repeated one is recognised.
-fn digest(script: &Script) -> i64 {
-    xxh3_64(format!("{}\0{}", script.sql, script.params).as_bytes()) as i64
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use std::{
     ffi::{CStr, c_char, c_int, c_void},
     fs::File,
     io,
+    io::{Seek as _, SeekFrom},
     os::unix::fs::FileExt,
     ptr, slice,
     sync::{
@@ -315,7 +316,11 @@ unsafe extern "C" fn open(
     unsafe { (*file).pMethods = ptr::null() };
     let (is_main, copy) = (flags & SQLITE_OPEN_MAIN_DB != 0, COPY_FILE.with_borrow(Clone::clone));
     let state = if is_main && copy.is_some() {
-        copy.map(|file| State::Temporary { file, bytes: 0, is_counted: false })
+        copy.and_then(|file| {
+            // The sandbox refuses the system call of `metadata`.
+            let bytes = (&*file).seek(SeekFrom::End(0)).ok()?;
+            Some(State::Temporary { file, bytes, is_counted: false })
+        })
     } else if is_main && !name.is_null() {
         // SAFETY: the name is a C string.
         let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();

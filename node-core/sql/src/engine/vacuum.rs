@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tako_flatbuf::{Cause, SegmentHead};
 use tako_node_core::replication::QuorumClient;
-use tako_sqlite::{Program, Script, ScriptError, Statement};
+use tako_sqlite::{Program, Script, Statement};
 
 use super::{
     Engine,
@@ -49,14 +49,14 @@ impl Engine {
         if turn.head.page_count == 0 {
             return Ok(Answer { version: None, rows });
         }
-        let Script { time_millis, token, mut bounds, .. } = script;
+        let mut bounds = script.bounds;
         measure_for(client, id, turn.head.history.as_deref(), &mut bounds).await?;
-        if let Some(refusal) = bounds.history_refusal() {
-            return Err(ScriptError::TooLarge(refusal).into());
-        }
-        let copy =
-            Script { is_copy: true, is_read_only: true, time_millis, token, ..Script::default() };
+        let copy = Script { is_copy: true, is_read_only: true, program: None, bounds, ..script };
         let copy = self.reads.read(client, id, copy).await?;
+        if matches!(&copy.rows, Rows::Whole(file) if file.is_empty()) {
+            // The request repeats an earlier one, by its key.
+            return Ok(Answer { version: copy.version, rows });
+        }
         let file = save(copy.rows).await?;
         let head = self.write_file(client, id, file).await?;
         let replaced = self.replace_content(client, id, turn.content, &head).await;

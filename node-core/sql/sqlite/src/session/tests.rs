@@ -234,12 +234,12 @@ fn a_kept_statement_follows_changes_of_the_schema_and_their_rollback() {
 #[test]
 fn expired_requests_are_found_without_reading_the_others() {
     let mut session = empty();
-    for (key, now_seconds) in [("old", 1), ("new", 2 * REMEMBERED_SECONDS)] {
+    for (key, now_seconds) in [("old", 1), ("new", 2 * once::REMEMBERED_SECONDS)] {
         let script = Script { key: Some(key.into()), now_seconds, ..script("SELECT 1") };
         run(&mut session, &script).expect("ran");
     }
     assert!(ok(&mut session, "SELECT group_concat(key) FROM tako_requests").contains("[\"new\"]"));
-    let plan = ok(&mut session, &format!("EXPLAIN QUERY PLAN {}", FORGET.replace("?1", "5")));
+    let plan = ok(&mut session, &format!("EXPLAIN QUERY PLAN {}", once::FORGET.replace("?1", "5")));
     assert!(plan.contains("SEARCH") && !plan.contains("SCAN"), "{plan}");
 }
 

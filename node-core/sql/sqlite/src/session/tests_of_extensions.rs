@@ -354,7 +354,7 @@ fn vacuum_keeps_the_rowids_of_a_file_from_libsql() {
         "CREATE TABLE t (v F32_BLOB(2)); INSERT INTO t (rowid, v) VALUES (10, '[1,2]'); {INDEX}"
     ));
     let (mut session, mut file) = (Session::open(database, LIMITS).expect("opened"), Vec::new());
-    let copy = Script { is_copy: true, ..reading("") };
+    let copy = Script { is_copy: true, key: Some("key".into()), ..reading("") };
     session.run(&copy, &mut |piece| io::Write::write_all(&mut file, piece)).expect("copied");
     let (page_bytes, pages) = split_file(&file).expect("a database");
     let copy = Database::new(page_bytes, pages.len() as u32, pages, &LIMITS);

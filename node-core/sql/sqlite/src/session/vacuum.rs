@@ -2,7 +2,14 @@
 
 use std::{io, os::unix::fs::FileExt as _, sync::Arc};
 
-use super::{Failure, Script, ScriptError, Session, failure::unsent, text::is_plain_vacuum};
+use rusqlite::{Connection, OpenFlags, config::DbConfig};
+
+use super::{
+    Failure, Script, ScriptError, Session,
+    failure::unsent,
+    once::{REQUESTS, remember},
+    text::is_plain_vacuum,
+};
 use crate::{output::PIECE_BYTES, split, vfs};
 
 /// The time limit of `VACUUM`. Unlike other work, it cannot be split into shorter scripts.
@@ -33,17 +40,30 @@ pub fn is_vacuum(sql: &str) -> bool {
 }
 
 impl Session {
-    /// Sends the file that `VACUUM INTO` writes.
+    /// Sends the file that `VACUUM INTO` writes, or nothing if the request was run before.
     pub(super) fn send_compact_copy(
         &self,
+        script: &Script,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<(), Failure> {
+        if let Some(key) = &script.key
+            && self.connection.table_exists(None, "tako_requests")?
+            && self.earlier_answer(script, key)?.is_some()
+        {
+            return Ok(());
+        }
+        if let Some(refusal) = script.bounds.history_refusal() {
+            return Err(ScriptError::TooLarge(refusal).into());
+        }
         let unusable = |error| ScriptError::of_temporary(&error);
         let file = Arc::new(tempfile::tempfile().map_err(unusable)?);
         // With a disguised vector index, the tables would differ from their copies, and SQLite would number the rows anew.
         let vacuum =
             || self.connection.execute_batch("PRAGMA writable_schema=RESET; VACUUM INTO 'copy'");
         self.guard.trusting(|| vfs::with_copy(&file, vacuum))?;
+        if let Some(key) = &script.key {
+            vfs::with_copy(&file, || remember_in_copy(script, key))?;
+        }
         let (mut piece, mut at) = (vec![0; PIECE_BYTES], 0);
         loop {
             let length = file.read_at(&mut piece, at).map_err(unusable)?;
@@ -54,4 +74,17 @@ impl Session {
             at += length as u64;
         }
     }
+}
+
+/// Writes the request's key into the copy. So the database has the key exactly if the copy has replaced it.
+fn remember_in_copy(script: &Script, key: &str) -> rusqlite::Result<()> {
+    let copy =
+        Connection::open_with_flags_and_vfs("copy", OpenFlags::SQLITE_OPEN_READ_WRITE, vfs::NAME)?;
+    // No guard watches this connection, so it must run no statement of the user.
+    copy.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+    copy.execute_batch(
+        "PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA foreign_keys=OFF",
+    )?;
+    copy.execute_batch(REQUESTS)?;
+    remember(&copy, script, key, None)
 }

@@ -1,0 +1,109 @@
+//! Runs a request with an idempotency key only once. The table `tako_requests` of the database remembers the keys.
+
+use std::io;
+
+use rusqlite::{Connection, OptionalExtension as _};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    Bounds, Failure, Script, ScriptError, Session, Summary, Transaction, failure::unsent, text,
+};
+
+/// Longest answer that is kept for a repeated request.
+const KEPT_ANSWER_BYTES_MAX: usize = 64 << 10;
+/// Time for which requests with a key are remembered.
+pub(super) const REMEMBERED_SECONDS: i64 = 24 * 3600;
+/// The table of these requests. The index finds the expired ones.
+pub(super) const REQUESTS: &str = "CREATE TABLE IF NOT EXISTS tako_requests \
+    (key TEXT PRIMARY KEY, body INTEGER, at INTEGER, answer BLOB) WITHOUT ROWID; \
+    CREATE INDEX IF NOT EXISTS tako_requests_at ON tako_requests (at)";
+/// Forgets some expired requests: more than a script adds, but not a whole day's at once.
+pub(super) const FORGET: &str =
+    "DELETE FROM tako_requests WHERE key IN (SELECT key FROM tako_requests WHERE at < ?1 LIMIT 16)";
+
+impl Session {
+    fn used_pages(&self) -> Result<i64, Failure> {
+        let sql =
+            "SELECT page_count - freelist_count FROM pragma_page_count, pragma_freelist_count";
+        Ok(self.guard.trusting(|| self.connection.query_row(sql, [], |row| row.get(0)))?)
+    }
+
+    /// Runs a request with a key, unless it was run before.
+    pub(super) fn run_once(
+        &self,
+        script: &Script,
+        key: &str,
+        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+        transaction: &mut Transaction,
+    ) -> Result<Summary, Failure> {
+        self.connection.execute_batch(REQUESTS)?;
+        let frees_room = script.bounds.quota_bytes.is_some() && text::only_deletes(&script.sql);
+        let used_before = frees_room.then(|| self.used_pages()).transpose()?;
+        if let Some(answer) = self.earlier_answer(script, key)? {
+            sink(&answer).map_err(|error| unsent(&error))?;
+            return Ok(Summary { changes: 0, is_repeated: true });
+        }
+        let mut answer = Vec::new();
+        let mut kept = |piece: &[u8]| {
+            if answer.len() <= KEPT_ANSWER_BYTES_MAX {
+                answer.extend_from_slice(piece);
+            }
+            sink(piece)
+        };
+        let summary = self.run_statements(script, &mut kept, transaction)?;
+        let answer = Some(answer).filter(|answer| answer.len() <= KEPT_ANSWER_BYTES_MAX);
+        // A customer above the quota must be able to delete, although the note takes room. Each such note costs a row.
+        if let Some(before) =
+            used_before.filter(|_| answer.as_ref().is_none_or(|it| it.len() < 1_024))
+        {
+            let after = self.used_pages()?;
+            if after < before || (after == before && 0 < summary.changes) {
+                self.database.lock().set_bounds(Bounds { quota_bytes: None, ..script.bounds });
+            }
+        }
+        remember(&self.connection, script, key, answer)?;
+        Ok(summary)
+    }
+
+    /// The answer to this request, if it was run before. It is empty if it was not kept.
+    pub(super) fn earlier_answer(
+        &self,
+        script: &Script,
+        key: &str,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let known = self
+            .connection
+            .prepare_cached("SELECT body, answer FROM tako_requests WHERE key = ?1")?
+            .query_row([key], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, Option<Vec<u8>>>(1)?)));
+        let Some((body, answer)) = known.optional()? else { return Ok(None) };
+        if body != digest(script)
+            || answer.as_ref().is_some_and(|it| !script.format.may_have_written(it))
+        {
+            return Err(ScriptError::KeyReused.into());
+        }
+        Ok(Some(answer.unwrap_or_default()))
+    }
+}
+
+/// Adds a request to the table, and forgets expired ones.
+pub(super) fn remember(
+    connection: &Connection,
+    script: &Script,
+    key: &str,
+    answer: Option<Vec<u8>>,
+) -> rusqlite::Result<()> {
+    let now = script.now_seconds;
+    connection.prepare_cached(FORGET)?.execute([now - REMEMBERED_SECONDS])?;
+    connection.prepare_cached("INSERT INTO tako_requests VALUES (?1, ?2, ?3, ?4)")?.execute((
+        key,
+        digest(script),
+        now,
+        answer,
+    ))?;
+    Ok(())
+}
+
+/// A number for the content of a request, by which a repeated one is recognised.
+fn digest(script: &Script) -> i64 {
+    xxh3_64(format!("{}\0{}", script.sql, script.params).as_bytes()) as i64
+}
