@@ -14,13 +14,13 @@ use tokio::time::sleep;
 use crate::{
     CoordinatorError, CoordinatorOptions, Created,
     activation::check_support,
-    changed_keys::changed_keys,
     cluster,
     decide::{Decision, Numbering, decide},
     document::{Document, into_document},
     failover::succession,
     file_authority::FileAuthority,
     files::Files,
+    replaced,
 };
 
 /// Number of attempts to publish, each with a higher number, if other coordinators use the numbers.
@@ -115,9 +115,8 @@ pub(crate) async fn publish(
             continue;
         }
         files.keep(&document).await?;
-        if let Some(before) = in_force {
-            let changes = changed_keys(&before.published.config, &document.published.config);
-            tracing::info!(epoch = %document.published.epoch, changes, "configuration published");
+        if let Some(before) = published {
+            replaced::save_and_log(files, before, &document.published).await;
         }
         return Ok((document, true));
     }

@@ -1,8 +1,9 @@
-//! Saves and reports the configuration that the file of a coordinator with an empty folder replaces.
+//! Saves the configuration that a coordinator's file replaces, so that the operator can get it back.
 //!
-//! The file may be an edited copy of an outdated one, which `outdated_file.rs` cannot recognise.
+//! The file may be an older copy, which looks like a change back. If the coordinator's folder is empty, it may also be an
+//! edited copy of an outdated one, which `outdated_file.rs` cannot recognise. That case gets a warning.
 //!
-//! Invariant: the copy and the warning come before the folder records the file, so a crash cannot skip them.
+//! Invariant: with an empty folder, the copy and the warning come before the folder records the file, so a crash cannot skip them.
 
 use tako_types::config::{Config, Published};
 
@@ -14,6 +15,19 @@ use crate::{
     failover::succession,
     files::Files,
 };
+
+/// Saves `before` as a file, and logs how the published `after` differs from it.
+pub(crate) async fn save_and_log(files: &Files, before: &Published, after: &Published) {
+    let (epoch, changes) = (after.epoch, changed_keys(&before.config, &after.config));
+    match files.keep_replaced(succession::goal(before).to_yaml()).await {
+        Ok(saved) => {
+            tracing::info!(%epoch, changes, former = %saved.display(), "configuration published")
+        }
+        Err(error) => {
+            tracing::warn!(%epoch, changes, "configuration published, but the former one was not saved: {error}")
+        }
+    }
+}
 
 /// Saves `in_force` as a file and warns, if `file` is going to change it. `in_force` must name its cluster.
 pub(crate) async fn save_and_warn(

@@ -112,6 +112,11 @@ fn a_new_coordinator_says_what_its_file_changes_and_saves_the_former_configurati
         let log = fs::read_to_string(cluster.var().join("log/c1.log")).ok()?;
         log.contains("It changes snapshot.interval. ").then_some(())
     });
+    go_back(&cluster, &former);
+}
+
+/// Puts the saved configuration in place of the file. The status must then show the `former` one.
+fn go_back(cluster: &Cluster, former: &serde_json::Value) {
     let saved = cluster.var().join("etc/coordinator-c1/replaced.yaml");
     fs::rename(saved, cluster.config()).expect("it was saved");
     let status = wait_for("epoch 3", || {
@@ -121,8 +126,9 @@ fn a_new_coordinator_says_what_its_file_changes_and_saves_the_former_configurati
 }
 
 #[test]
-fn a_coordinator_names_the_keys_that_were_changed_while_it_was_stopped() {
+fn a_coordinator_names_the_keys_that_were_changed_while_it_was_stopped_and_can_go_back() {
     let mut cluster = Cluster::started(1);
+    let former = json(cluster.coordinator, "/status").expect("it answers");
     assert!(cluster.stop().success());
     cluster.configure("2s", 1);
     cluster.start_by_hand("coordinator", "c1");
@@ -130,6 +136,7 @@ fn a_coordinator_names_the_keys_that_were_changed_while_it_was_stopped() {
         let log = fs::read_to_string(cluster.var().join("log/c1.log")).ok()?;
         log.contains(r#"changes="snapshot.interval""#).then_some(())
     });
+    go_back(&cluster, &former);
 }
 
 #[test]
