@@ -13,6 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Selection, UndoError};
 
+/// The cure for a 401. The server's own advice is for HTTP clients.
+pub const TOKEN_ADVICE: &str = "this command takes its token from --token-file or TAKO_TOKEN";
 /// Keys in one page of a listing.
 const PAGE: usize = 10_000;
 /// Pause after a request above the token's rate, and the most such pauses without progress.
@@ -53,6 +55,12 @@ pub(crate) fn detail(answer: &Response<Bytes>) -> String {
 /// The error for an answer that is no success.
 pub(crate) fn refusal(answer: &Response<Bytes>) -> UndoError {
     let kind = match answer.status().as_u16() {
+        401 => {
+            return UndoError::new(
+                ErrorKind::Invalid,
+                format!("{}; {TOKEN_ADVICE}", detail(answer)),
+            );
+        }
         404 | 410 => ErrorKind::NotFound,
         409 | 412 => ErrorKind::Conflict,
         429 | 503 | 504 => ErrorKind::Unavailable,

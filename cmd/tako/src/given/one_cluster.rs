@@ -43,6 +43,14 @@ fn named(given: &Given, variable: Variables<'_>) -> Option<Named> {
         "ctl" if AT_URL.contains(&name) => given
             .has_flag("coordinator")
             .then_some(Named { url: given.value("url")?, coordinators }),
+        // It asks the server for its coordinators.
+        "ctl"
+            if name == "revert"
+                && given.has_flag("url")
+                && given.source("coordinator") == Some(ValueSource::DefaultValue) =>
+        {
+            None
+        }
         "ctl" | "migrate" | "autoscale"
             if !given.has_flag("store") && !given.has_flag("config") =>
         {

@@ -87,8 +87,6 @@ impl User {
         let hint = said.lines().find(|line| line.contains("to undo this")).expect(said);
         assert!(hint.contains("--url") || hint.contains("--coordinator"), "{hint}");
         let command = &hint[hint.find("tako ").expect(hint)..];
-        let has_store = command.contains("--coordinator") || command.contains("--store");
-        assert!(has_store || command.starts_with("tako db"), "{hint}");
         self.must(&format!("unset TAKO_URL TAKO_COORDINATOR; {command}"));
     }
 }

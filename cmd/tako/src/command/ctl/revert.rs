@@ -117,8 +117,9 @@ impl RevertArgs {
     }
 }
 
-pub(super) async fn run(args: RevertArgs) -> Result<ExitCode, Failure> {
+pub(super) async fn run(mut args: RevertArgs) -> Result<ExitCode, Failure> {
     let (started, order) = (Instant::now(), args.order());
+    args.source.follow_url(args.url.as_ref(), args.token_file.as_ref()).await?;
     let source = args.source.open().await?;
     let target = Target::new(&args.source, &source, args.url.clone(), args.token_file.clone());
     let server = target.server.of_cluster(source.store.cluster_id(None).await?).servers().await?;

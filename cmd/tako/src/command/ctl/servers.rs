@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use clap::Args;
 use tako_types::{ClusterId, ErrorKind};
-use tako_undo::{Server, UndoError};
+use tako_undo::{Server, TOKEN_ADVICE, UndoError};
 
 use crate::{
     command::{
@@ -142,6 +142,9 @@ fn miss(url: &str, error: HttpError) -> Miss {
     let text = format!("{url}: {refusal}");
     let kind = match refusal.status {
         StatusCode::MISDIRECTED_REQUEST => return Miss::TryNext(text),
+        StatusCode::UNAUTHORIZED => {
+            return Miss::Final(Failure::invalid(format!("{text}; {TOKEN_ADVICE}")));
+        }
         StatusCode::NOT_FOUND => ErrorKind::NotFound,
         StatusCode::SERVICE_UNAVAILABLE => ErrorKind::Unavailable,
         status if status.is_client_error() => ErrorKind::Invalid,

@@ -67,6 +67,12 @@ fn settings_in(config: Option<&Config>) -> StoreSettings {
     configured.map(StoreSettings::from).unwrap_or_default()
 }
 
+/// The addresses of a file's coordinators, if it names any.
+pub(super) fn coordinators_in(file: Option<&Config>) -> Option<Vec<String>> {
+    let addresses: Vec<_> = file?.coordinators.values().map(ToString::to_string).collect();
+    (!addresses.is_empty()).then_some(addresses)
+}
+
 fn opened(settings: &StoreSettings, url: &str) -> Result<(StoreSettings, Store), Failure> {
     let settings = settings.with_url(&StoreSettings::url_of(url)?);
     let store = Store::open_existing(&settings)?;
@@ -79,10 +85,8 @@ impl StoreArgs {
         &self,
         file: &mut Option<Config>,
     ) -> Result<(StoreSettings, Store), Failure> {
-        let of_file =
-            file.iter().flat_map(|file| file.coordinators.values().map(ToString::to_string));
-        let of_file = Some(of_file.collect::<Vec<_>>()).filter(|all| !all.is_empty());
-        let addresses = of_file.unwrap_or_else(|| self.named.coordinator.clone());
+        let addresses =
+            coordinators_in(file.as_ref()).unwrap_or_else(|| self.named.coordinator.clone());
         let view = Coordinators::at(addresses, &self.tls)?.view().await.map_err(|error| {
             let text =
                 format!("cannot find the store: {error}; give --store, --config or --coordinator");

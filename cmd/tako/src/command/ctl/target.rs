@@ -3,14 +3,16 @@
 use std::{env, path::PathBuf};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
+use serde_json::Value;
 
 use super::{
     hint::{coordinator_options, option, url_option},
     servers::AtUrl,
-    source::{Source, StoreArgs},
+    source::{Source, StoreArgs, coordinators_in},
 };
 use crate::{
     command::coordinators::{CoordinatorsArgs, ToAskArgs},
+    failure::Failure,
     given::URL,
     security::AskArgs,
 };
@@ -39,6 +41,56 @@ impl Args for CoordinatorOrigin {
     }
 }
 
+impl StoreArgs {
+    /// Takes the coordinators that the server of `--url` knows, if nothing else names the cluster. If that fails, the
+    /// default coordinator stays, provided that it belongs to that server.
+    pub(super) async fn follow_url(
+        &mut self,
+        url: Option<&String>,
+        token_file: Option<&PathBuf>,
+    ) -> Result<(), Failure> {
+        let is_named = self.store.is_some()
+            || self.config.is_some()
+            || self.origin.0 != Some(ValueSource::DefaultValue);
+        let Some(url) = url.filter(|it| !is_named && !it.trim().is_empty()) else { return Ok(()) };
+        let ask = AskArgs { tls: self.tls.clone(), token_file: token_file.cloned() };
+        let with = |named: &ToAskArgs| {
+            AtUrl::new(Some(url.clone()), CoordinatorsArgs::new(named.clone(), ask.clone()))
+        };
+        let found = async {
+            let named = coordinators_of(&with(&self.named)).await?;
+            check_one_cluster(with(&named)).await.map(|()| named)
+        };
+        match found.await {
+            Ok(named) => self.named = named,
+            Err(cause) => check_one_cluster(with(&self.named)).await.map_err(|_| {
+                let text = format!("cannot find the coordinators of --url: {cause}. You can name them by --coordinator");
+                Failure::new(cause.kind(), text)
+            })?,
+        }
+        Ok(())
+    }
+}
+
+async fn coordinators_of(server: &AtUrl) -> Result<ToAskArgs, Failure> {
+    let status: Value = serde_json::from_slice(&server.get("cluster").await?).unwrap_or_default();
+    let listed = status["coordinators"].as_array().into_iter().flatten();
+    let coordinator: Vec<_> = listed.filter_map(Value::as_str).map(str::to_owned).collect();
+    match coordinator.is_empty() {
+        true => Err(Failure::unavailable("the server names none")),
+        false => Ok(ToAskArgs { coordinator }),
+    }
+}
+
+/// Checks that the coordinators answer, and belong to the server's cluster.
+async fn check_one_cluster(server: AtUrl) -> Result<(), Failure> {
+    let (_, view) = server.look().await?;
+    match server.of_cluster(view.published.cluster_id()).foreign_url("readyz").await? {
+        Some(_) => Err(Failure::invalid("from here, their addresses lead to another cluster")),
+        None => Ok(()),
+    }
+}
+
 /// The way to the cluster.
 pub(super) struct Target {
     pub(super) server: AtUrl,
@@ -57,14 +109,12 @@ impl Target {
         token_file: Option<PathBuf>,
     ) -> Self {
         let is_explicit = url.is_some() || args.origin.0 == Some(ValueSource::CommandLine);
-        let file = source.file.iter().filter(|_| args.config.is_some());
-        let of_file: Vec<_> =
-            file.flat_map(|file| file.coordinators.values().map(ToString::to_string)).collect();
+        let of_file = coordinators_in(source.file.as_ref().filter(|_| args.config.is_some()));
         // Otherwise the default coordinator has named the store, so it is the right one.
         let has_store = args.store.is_some() || args.config.is_some();
         let mut named = args.named.clone();
-        if !is_explicit && !of_file.is_empty() {
-            named = ToAskArgs { coordinator: of_file };
+        if !is_explicit && let Some(coordinator) = of_file {
+            named = ToAskArgs { coordinator };
         } else if !is_explicit && has_store && args.origin.0 == Some(ValueSource::DefaultValue) {
             url = env::var(URL).ok().filter(|it| !it.trim().is_empty());
         }

@@ -75,6 +75,16 @@ fn a_deletion_asks_at_a_terminal_and_its_hint_undoes_it() {
 }
 
 #[test]
+fn the_hint_works_if_only_a_url_named_the_cluster_and_the_key_is_no_text() {
+    let cluster = Cluster::started(1);
+    let user = User::of(&cluster);
+    user.must(r"tako put $'a\xff' good; tako ctl backup create");
+    let [_, notes] = user.run(r"unset TAKO_COORDINATOR; tako rm $'a\xff'", 0);
+    user.undo(&notes);
+    assert_eq!(must_get(cluster.proxy, "a%FF").as_deref(), Some("good"));
+}
+
+#[test]
 fn the_hint_undoes_a_deletion_whose_timestamp_is_ahead_of_the_clock() {
     let cluster = Cluster::started(1);
     let user = User::of(&cluster);
@@ -165,6 +175,7 @@ fn an_undo_keeps_to_the_rate_of_its_token_and_slips_get_hints() {
     user.fails("tako ls --token-file token", 2, "only keys that begin with a");
     user.must("tako ctl backup create");
     let [_, notes] = user.run("tako rm --prefix a --token-file token", 0);
+    user.fails("tako ctl revert --at -1s --prefix a", 2, "--token-file or TAKO_TOKEN");
     user.undo(&notes);
     assert_eq!(user.must("tako ls a --token-file token").lines().count(), 50);
 }
