@@ -380,6 +380,55 @@ async fn a_step_whose_tables_are_gone_is_refused_and_then_undone() {
     must_keep(&mut cluster, as_copied).await;
 }
 
+/// Flips a bit in the newest manifest of partition 0, and returns the intact object.
+async fn damage_manifest(cluster: &Cluster) -> (Path, Bytes) {
+    let mut all = objects(cluster).await.into_iter();
+    let (path, intact) = all.rfind(|it| it.0.as_ref().contains("1-0/db/manifest/")).expect("one");
+    let mut damaged = intact.to_vec();
+    damaged[intact.len() / 2] ^= 1;
+    cluster.store.object_store().put(&path, damaged.into()).await.expect("written");
+    (path, intact)
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn running_nodes_name_a_damaged_manifest_and_go_on_when_it_is_back() {
+    let (mut cluster, _) = with_a_lagging_copy("").await;
+    let (path, intact) = damage_manifest(&cluster).await;
+    sleep(3 * MINUTE).await;
+    let said = damages(&cluster, "n1");
+    assert!(said.contains(path.filename().expect("a name")), "{said}");
+    cluster.store.object_store().put(&path, intact.into()).await.expect("put back");
+    sleep(MINUTE).await;
+    assert_eq!(damages(&cluster, "n1"), "");
+    must_keep(&mut cluster, |_| Some("new")).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn a_damaged_manifest_is_refused_and_then_given_up_with_old_and_with_new_disks() {
+    for keeps_disks in [true, false] {
+        let (mut cluster, _) = with_a_lagging_copy("").await;
+        // The step that is given up has the same values.
+        cluster.fill("n1", 30, "new").await;
+        step_all(&cluster).await;
+        match keeps_disks {
+            true => cluster.crash_all().await,
+            false => cluster.lose_all().await,
+        }
+        damage_manifest(&cluster).await;
+        must_refuse(&mut cluster, "n1").await;
+        for id in THREE {
+            start(&mut cluster, id, true).await.expect("it starts");
+        }
+        for id in THREE {
+            cluster.serves(id).await;
+        }
+        assert!(cluster.losses().concat().contains("partition 0"), "{:?}", cluster.losses());
+        must_keep(&mut cluster, |_| Some("new")).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn new_steps_on_top_of_an_older_copy_do_not_hide_the_loss() {
     let (mut cluster, copy) = with_a_lagging_copy("").await;

@@ -5,9 +5,10 @@
 
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 
+use slatedb_txn_obj::TransactionalObjectError;
 use tako_types::ErrorKind;
 
-use crate::store::StoreError;
+use crate::store::{StoreError, WrongChecksum};
 
 /// An error of a snapshot. After any error of a writer or reader, drop the handle and open another.
 #[derive(Debug, thiserror::Error)]
@@ -86,8 +87,11 @@ impl SnapshotError {
 
 impl From<slatedb::Error> for SnapshotError {
     fn from(error: slatedb::Error) -> Self {
-        if is_not_found(&error) {
+        if causes(&error).any(is_not_found) {
             return Self::Gone;
+        }
+        if let Some(wrong) = causes(&error).find(|cause| cause.is::<WrongChecksum>()) {
+            return Self::Corrupt(wrong.to_string());
         }
         match error.kind() {
             slatedb::ErrorKind::Closed(slatedb::CloseReason::Fenced) => Self::Fenced,
@@ -96,23 +100,27 @@ impl From<slatedb::Error> for SnapshotError {
                 Self::Unavailable(error)
             }
             slatedb::ErrorKind::Data => Self::Corrupt(error.to_string()),
+            _ if causes(&error).any(is_undecodable) => Self::Corrupt(error.to_string()),
             _ => Self::Internal(error),
         }
     }
 }
 
-/// True if an object that should exist is missing. Searches the whole chain of sources, because the block
-/// cache wraps its loader's errors.
-fn is_not_found(error: &slatedb::Error) -> bool {
-    let mut next: Option<&(dyn StdError + 'static)> = Some(error);
-    while let Some(error) = next {
-        let found = error
-            .downcast_ref::<object_store::Error>()
-            .or_else(|| error.downcast_ref::<Arc<object_store::Error>>().map(AsRef::as_ref));
-        if matches!(found, Some(object_store::Error::NotFound { .. })) {
-            return true;
-        }
-        next = error.source();
-    }
-    false
+/// The error and its whole chain of sources, because the block cache wraps its loader's errors.
+fn causes(error: &slatedb::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
+    std::iter::successors(Some(error as &dyn StdError), |&error| error.source())
+}
+
+/// True if an object that should exist is missing.
+fn is_not_found(error: &(dyn StdError + 'static)) -> bool {
+    let found = error
+        .downcast_ref::<object_store::Error>()
+        .or_else(|| error.downcast_ref::<Arc<object_store::Error>>().map(AsRef::as_ref));
+    matches!(found, Some(object_store::Error::NotFound { .. }))
+}
+
+/// True if a manifest is no valid FlatBuffer. SlateDB reports that as an internal error of its decoder.
+fn is_undecodable(error: &(dyn StdError + 'static)) -> bool {
+    let found = error.downcast_ref::<Arc<TransactionalObjectError>>().map(AsRef::as_ref);
+    matches!(found, Some(TransactionalObjectError::CallbackError(_)))
 }

@@ -34,6 +34,7 @@ use crate::{
     merge::RecordMerge,
     settings,
     store::Store,
+    stored_step::intact_manifest,
     tables::KnownTables,
     unheld::{OneManifest, UNHELD},
 };
@@ -476,8 +477,7 @@ impl Shared {
         // After a step, compactions, take-overs and garbage collections also write manifests. Most of them
         // show the same records, so the step's checkpoint can still be used.
         let same = newest.manifest_id == latest.id()
-            || admin
-                .read_manifest(Some(newest.manifest_id))
+            || intact_manifest(admin, newest.manifest_id)
                 .await?
                 .is_some_and(|manifest| manifest.last_l0_seq() == latest.last_l0_seq());
         let found = Checkpoint { id: newest.id.as_u128(), manifest: newest.manifest_id };

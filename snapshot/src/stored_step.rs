@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use futures::future::BoxFuture;
 use object_store::{ObjectStoreExt as _, path::Path};
-use slatedb::{DbReader, DbReaderMode, PathResolver, VersionedManifest};
+use slatedb::{DbReader, DbReaderMode, PathResolver, VersionedManifest, admin::Admin};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
@@ -45,6 +45,11 @@ pub enum StoredStep {
     },
     /// The newest manifest names a table that the store lacks.
     Torn,
+    /// The newest manifest is damaged.
+    Damaged {
+        /// Its number.
+        manifest: u64,
+    },
 }
 
 impl Snapshots {
@@ -61,8 +66,7 @@ impl Snapshots {
         mark: ManifestMark,
     ) -> Result<bool, SnapshotError> {
         let admin = self.shared.admin(p);
-        let found =
-            bounded(STORE_DEADLINE, async { Ok(admin.read_manifest(Some(mark.number)).await?) });
+        let found = bounded(STORE_DEADLINE, intact_manifest(&admin, mark.number));
         Ok(found.await?.is_some_and(|found| mark.sequence <= found.last_l0_seq()))
     }
 
@@ -76,7 +80,16 @@ impl Snapshots {
         let shared = &self.shared;
         opening(shared.db_path(p), shared.options.step_deadline, async move {
             let admin = shared.admin(p);
-            let mut newest = admin.read_manifest(None).await?;
+            let mut newest = match admin.read_manifest(None).await.map_err(SnapshotError::from) {
+                Err(error @ SnapshotError::Corrupt(_)) => {
+                    let manifest = shared.manifest_numbers(p).await?.pop().ok_or(error)?;
+                    match intact_manifest(&admin, manifest).await? {
+                        None => return Ok(StoredStep::Damaged { manifest }),
+                        newer => newer,
+                    }
+                }
+                read => read?,
+            };
             while let Some(manifest) = newest.filter(has_step) {
                 if shared.missing_table(p, &manifest, &mut HashMap::new()).await?.is_none() {
                     let meta = shared.newest_meta(p).await?;
@@ -92,7 +105,7 @@ impl Snapshots {
         })
     }
 
-    /// Takes a torn partition back to the last manifest whose tables the store has, by repeating it under the next
+    /// Takes a partition back to the last intact manifest whose tables the store has, by repeating it under the next
     /// number. If there is none, the partition becomes empty. Deletes no table.
     ///
     /// # Errors
@@ -100,17 +113,11 @@ impl Snapshots {
     pub fn step_back(&self, p: PartitionId) -> BoxFuture<'_, Result<(), SnapshotError>> {
         let (shared, store) = (&self.shared, self.store());
         opening(shared.db_path(p), shared.options.maintain_deadline, async move {
-            let (objects, folder) = (store.object_store(), shared.db_path(p).join("manifest"));
-            let listed = store.list_all(&folder).await?;
-            let mut numbers: Vec<u64> = listed
-                .iter()
-                .filter_map(|it| it.location.filename()?.strip_suffix(".manifest")?.parse().ok())
-                .collect();
-            numbers.sort_unstable();
+            let (objects, numbers) = (store.object_store(), shared.manifest_numbers(p).await?);
             let Some(&newest) = numbers.last() else { return Ok(()) };
             let (admin, mut tables) = (shared.admin(p), HashMap::new());
             for &number in numbers.iter().rev() {
-                let Some(manifest) = admin.read_manifest(Some(number)).await? else { continue };
+                let Some(manifest) = intact_manifest(&admin, number).await? else { continue };
                 if shared.missing_table(p, &manifest, &mut tables).await?.is_some() {
                     continue;
                 }
@@ -132,6 +139,17 @@ impl Snapshots {
 impl Shared {
     pub(crate) fn manifest_path(&self, p: PartitionId, number: u64) -> Path {
         self.db_path(p).join("manifest").join(format!("{number:020}.manifest"))
+    }
+
+    /// The numbers of a partition's manifests, oldest first.
+    async fn manifest_numbers(&self, p: PartitionId) -> Result<Vec<u64>, StoreError> {
+        let listed = self.store.list_all(&self.db_path(p).join("manifest")).await?;
+        let mut numbers: Vec<u64> = listed
+            .iter()
+            .filter_map(|it| it.location.filename()?.strip_suffix(".manifest")?.parse().ok())
+            .collect();
+        numbers.sort_unstable();
+        Ok(numbers)
     }
 
     /// The first table of a manifest that the store lacks. `asked` has the answers of earlier calls.
@@ -174,6 +192,17 @@ impl Shared {
         });
         let row = self.tasks.spawn(reading).await.map_err(|_| SnapshotError::Closed)??;
         row.map_or(Ok(Meta::default()), |row| Meta::decode(row).map_err(SnapshotError::Corrupt))
+    }
+}
+
+/// Reads a manifest; `None` if it is missing or damaged.
+pub(crate) async fn intact_manifest(
+    admin: &Admin,
+    number: u64,
+) -> Result<Option<VersionedManifest>, SnapshotError> {
+    match admin.read_manifest(Some(number)).await.map_err(SnapshotError::from) {
+        Err(SnapshotError::Corrupt(_)) => Ok(None),
+        read => read,
     }
 }
 

@@ -46,6 +46,12 @@ pub enum Mismatch {
         "the store lacks tables of its newest snapshot, so only an earlier one is complete, or none"
     )]
     Torn,
+    /// The store's newest manifest is damaged.
+    #[error("the object db/manifest/{manifest:020}.manifest is damaged")]
+    Damaged {
+        /// Its number.
+        manifest: u64,
+    },
     /// The store has begun a later timeline.
     #[error("the loss of the snapshots that this node knows was accepted")]
     GivenUp,
@@ -204,6 +210,9 @@ impl Engine {
         let stored = self.snapshots.stored_step(p).await;
         match stored.map_err(|source| EngineError::Snapshot { partition: p, source })? {
             StoredStep::Torn => self.set_mismatch(p, Some(Mismatch::Torn)),
+            StoredStep::Damaged { manifest } => {
+                self.set_mismatch(p, Some(Mismatch::Damaged { manifest }))
+            }
             StoredStep::Whole { meta, manifest } => {
                 let mismatch = compare(&known, &self.step_of(&meta, manifest));
                 self.set_mismatch(p, mismatch);
@@ -229,6 +238,9 @@ impl Engine {
         self.check_store(p).await?;
         let State { known, is_giving_up, .. } = self.known_steps.get(p);
         let opened = open.await;
+        if !is_giving_up && opened.as_ref().is_err_and(|it| it.kind() == ErrorKind::Corrupt) {
+            Box::pin(self.look_for_damage(p)).await?;
+        }
         let Some(known) = known.filter(|_| !is_giving_up) else { return opened };
         match &opened {
             Ok(view) => {
@@ -240,6 +252,15 @@ impl Engine {
             Err(_) => {}
         }
         self.refuse_mismatch(p).and(opened)
+    }
+
+    /// Makes a mismatch of a damaged manifest. A new folder knows no step, so it asks the store's note if there was one.
+    async fn look_for_damage(&self, p: PartitionId) -> Result<(), EngineError> {
+        let stepped = self.snapshots.store().stepped().await;
+        if stepped.is_ok_and(|stepped| stepped.contains(&p)) {
+            self.expect_step(p);
+        }
+        self.compare_with_store(p).await
     }
 
     /// Makes the view's step the known one; false if the view must not be installed.

@@ -121,7 +121,7 @@ impl Node {
                 let has_lost = |(p, mismatch): (&PartitionId, &Mismatch)| {
                     let found = match mismatch {
                         Mismatch::Lacks { found, .. } => *found,
-                        Mismatch::Torn => StepNumber(0),
+                        Mismatch::Torn | Mismatch::Damaged { .. } => StepNumber(0),
                         Mismatch::GivenUp => return false,
                     };
                     peer.partitions.get(p).zip(known.get(p)).is_some_and(|(theirs, own)| {
@@ -169,7 +169,9 @@ impl Node {
         engine.compare_with_store(p).await?;
         match engine.mismatches().get(&p) {
             None | Some(Mismatch::GivenUp) => return Ok(()),
-            Some(Mismatch::Torn) => engine.snapshots().step_back(p).await?,
+            Some(Mismatch::Torn | Mismatch::Damaged { .. }) => {
+                engine.snapshots().step_back(p).await?
+            }
             Some(Mismatch::Lacks { .. }) => {}
         }
         self.snapshotter.forget(p).await;

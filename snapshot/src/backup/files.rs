@@ -1,6 +1,6 @@
 //! Checks that the files of a backup's snapshots exist, and that their manifests and its document are unchanged.
 //!
-//! SlateDB's manifests have no checksum, so a changed bit can hide tables or crash their reader. A backup therefore keeps
+//! Manifests of 0.2.0 have no checksum, so a changed bit can hide tables or crash their reader. A backup therefore keeps
 //! checksums of its own, which are compared before a manifest is decoded. Backups of earlier releases have none.
 
 use std::collections::{BTreeMap, HashMap};

@@ -14,6 +14,7 @@ mod documents;
 pub mod fault;
 mod files;
 mod listing;
+mod manifests;
 mod notes;
 mod objects;
 mod open;
@@ -25,6 +26,7 @@ pub(crate) use documents::{RESTORED, RESTORING, cluster_of, cluster_text};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use documents::{name_of, number_of};
 pub use files::{FileEntry, FileError, Listed};
+pub(crate) use manifests::WrongChecksum;
 pub(crate) use notes::{LOSSES, STEPPED, WINDOWS};
 pub use notes::{Window, Windows};
 pub(crate) use objects::EXPORTS;
@@ -219,10 +221,10 @@ impl Store {
         !self.local && Arc::ptr_eq(&self.counting.inner(), &other.counting.inner())
     }
 
-    /// The store with counters, for SlateDB and others.
+    /// The store with counters and with checksums of manifests, for SlateDB and others.
     #[must_use]
     pub fn object_store(&self) -> Arc<dyn ObjectStore> {
-        self.counting.clone()
+        Arc::new(manifests::CheckedManifests(self.counting.clone()))
     }
 
     /// The cluster's root in the store.

@@ -14,6 +14,7 @@ mod grace;
 mod hybrid;
 mod leases;
 mod listing;
+mod manifests;
 mod model;
 mod orphans;
 mod pages;

@@ -287,7 +287,7 @@ async fn verify(args: NamedArgs) -> Result<ExitCode, Failure> {
 
 pub(super) fn warn_of_no_checksums() {
     eprintln!(
-        "warning: no checksums belong to this backup, so its list of files was not checked. Unless release 0.2.0 \
+        "warning: no checksums belong to this backup, so its document was not checked. Unless release 0.2.0 \
          or an earlier one made it, they are lost, and records may be missing too"
     );
 }
