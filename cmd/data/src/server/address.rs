@@ -92,8 +92,10 @@ impl CommonArgs {
     /// The options with which a suggested command reaches the same server. Each begins with a space.
     pub(crate) fn repeated(&self) -> String {
         let mut words = String::new();
-        // The variable may be set for this command only, or for the suggested one too.
-        if self.url != URL_DEFAULT || env::var_os("TAKO_URL").is_some() {
+        // A variable may be set for this command only, or for the suggested one too.
+        let has_variable =
+            ["TAKO_URL", "TAKO_COORDINATOR"].iter().any(|it| env::var_os(it).is_some());
+        if self.url != URL_DEFAULT || has_variable {
             words += &format!(" --url {}", quoted(&self.url));
         }
         for (name, path) in [("tls", &self.tls), ("token-file", &self.token_file)] {
@@ -102,6 +104,15 @@ impl CommonArgs {
             }
         }
         words
+    }
+
+    /// The option that repeats `TAKO_COORDINATOR`. It is empty if `--url` may have named another cluster.
+    pub(crate) fn repeated_coordinator(&self) -> String {
+        let is_usual = self.url == env::var("TAKO_URL").as_deref().unwrap_or(URL_DEFAULT);
+        let coordinator = env::var_os("TAKO_COORDINATOR").filter(|it| is_usual && !it.is_empty());
+        coordinator
+            .map(|it| format!(" --coordinator {}", quoted(it.as_bytes())))
+            .unwrap_or_default()
     }
 }
 

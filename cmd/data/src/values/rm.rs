@@ -1,6 +1,6 @@
 //! `tako rm`: deletes named values or a prefix, and tells how to undo that.
 
-use std::{env, ffi::OsString, os::unix::ffi::OsStrExt as _};
+use std::{ffi::OsString, os::unix::ffi::OsStrExt as _};
 
 use clap::Args;
 use serde_json::json;
@@ -182,10 +182,8 @@ impl RmArgs {
     /// rest.
     fn undo(&self, option: &str, subject: &[u8], micros: u64) -> String {
         let subject = quoted(subject);
-        let (at, mut server) = (exact_time(micros), self.common.repeated());
-        if let Some(coordinator) = env::var_os("TAKO_COORDINATOR").filter(|it| !it.is_empty()) {
-            server += &format!(" --coordinator {}", quoted(coordinator.as_bytes()));
-        }
+        let (at, server) =
+            (exact_time(micros), self.common.repeated() + &self.common.repeated_coordinator());
         let command = format!("tako ctl revert --at {at} --{option}={subject}{server}");
         if self.common.format == Format::Text {
             note(format!("to undo this: {command}"));

@@ -44,11 +44,7 @@ fn named(given: &Given, variable: Variables<'_>) -> Option<Named> {
             .has_flag("coordinator")
             .then_some(Named { url: given.value("url")?, coordinators }),
         // It asks the server for its coordinators.
-        "ctl"
-            if name == "revert"
-                && given.has_flag("url")
-                && given.source("coordinator") == Some(ValueSource::DefaultValue) =>
-        {
+        "ctl" if name == "revert" && given.has_flag("url") && !given.has_flag("coordinator") => {
             None
         }
         "ctl" | "migrate" | "autoscale"

@@ -42,8 +42,8 @@ impl Args for CoordinatorOrigin {
 }
 
 impl StoreArgs {
-    /// Takes the coordinators that the server of `--url` knows, if nothing else names the cluster. If that fails, the
-    /// default coordinator stays, provided that it belongs to that server.
+    /// Takes the coordinators that the server of `--url` knows, if no other option names the cluster. If that fails, the
+    /// coordinator of the variable or the default stays, provided that it belongs to that server.
     pub(super) async fn follow_url(
         &mut self,
         url: Option<&String>,
@@ -51,7 +51,7 @@ impl StoreArgs {
     ) -> Result<(), Failure> {
         let is_named = self.store.is_some()
             || self.config.is_some()
-            || self.origin.0 != Some(ValueSource::DefaultValue);
+            || self.origin.0 == Some(ValueSource::CommandLine);
         let Some(url) = url.filter(|it| !is_named && !it.trim().is_empty()) else { return Ok(()) };
         let ask = AskArgs { tls: self.tls.clone(), token_file: token_file.cloned() };
         let with = |named: &ToAskArgs| {

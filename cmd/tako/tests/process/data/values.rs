@@ -85,6 +85,16 @@ fn the_hint_works_if_only_a_url_named_the_cluster_and_the_key_is_no_text() {
 }
 
 #[test]
+fn the_hint_follows_the_url_if_the_variables_name_another_cluster() {
+    let [named, usual] = [(); 2].map(|()| Cluster::started(1));
+    User::of(&named).must("tako put k good; tako ctl backup create");
+    let user = User::of(&usual);
+    let [_, notes] = user.run(&format!("tako rm k --url 127.0.0.1:{}", named.proxy), 0);
+    user.must(notes.lines().find_map(|it| it.split_once("to undo this: ")).expect(&notes).1);
+    assert_eq!(must_get(named.proxy, "k").as_deref(), Some("good"));
+}
+
+#[test]
 fn the_hint_undoes_a_deletion_whose_timestamp_is_ahead_of_the_clock() {
     let cluster = Cluster::started(1);
     let user = User::of(&cluster);
