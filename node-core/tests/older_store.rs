@@ -409,14 +409,27 @@ async fn running_nodes_name_a_damaged_manifest_and_go_on_when_it_is_back() {
 async fn a_damaged_manifest_is_refused_and_then_given_up_with_old_and_with_new_disks() {
     for keeps_disks in [true, false] {
         let (mut cluster, _) = with_a_lagging_copy("").await;
+        let before = objects(&cluster).await;
         // The step that is given up has the same values.
         cluster.fill("n1", 30, "new").await;
         step_all(&cluster).await;
+        // By then, the nodes have saved that they know it.
+        sleep(Duration::from_secs(2)).await;
         match keeps_disks {
             true => cluster.crash_all().await,
             false => cluster.lose_all().await,
         }
-        damage_manifest(&cluster).await;
+        // A step may write several manifests.
+        for (path, intact) in objects(&cluster).await {
+            if path.as_ref().contains("1-0/db/manifest/") && !before.contains_key(&path) {
+                cluster
+                    .store
+                    .object_store()
+                    .put(&path, intact.slice(..40).into())
+                    .await
+                    .expect("cut");
+            }
+        }
         must_refuse(&mut cluster, "n1").await;
         for id in THREE {
             start(&mut cluster, id, true).await.expect("it starts");
@@ -426,6 +439,37 @@ async fn a_damaged_manifest_is_refused_and_then_given_up_with_old_and_with_new_d
         }
         assert!(cluster.losses().concat().contains("partition 0"), "{:?}", cluster.losses());
         must_keep(&mut cluster, |_| Some("new")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn a_damaged_manifest_without_a_step_is_found_by_a_step_or_a_scrub_and_costs_no_write() {
+    for scrubs in [false, true] {
+        let (mut cluster, _) = with_a_lagging_copy("").await;
+        let p = PartitionId(0);
+        let writer = cluster.node("n2").replica.engine().snapshots().writer(p).await;
+        writer.expect("it adds a manifest").close().await;
+        let (path, _) = damage_manifest(&cluster).await;
+        cluster.fill("n1", 30, "newer").await;
+        if scrubs {
+            let order = ScrubOrder { start: true, partitions: vec![p], ..ScrubOrder::default() };
+            cluster.node("n1").healer.on_order(&order).expect("taken");
+        } else {
+            cluster.node("n1").snapshotter.step_here(p).await.expect_err("it needs the manifest");
+        }
+        let named = format!("the manifest {path} is damaged");
+        eventually("it is named", async || damages(&cluster, "n1").contains(&named)).await;
+        cluster.crash_all().await;
+        must_refuse(&mut cluster, "n1").await;
+        for id in THREE {
+            start(&mut cluster, id, true).await.expect("it starts");
+        }
+        for id in THREE {
+            cluster.serves(id).await;
+        }
+        assert!(cluster.losses().concat().contains(path.as_ref()), "{:?}", cluster.losses());
+        must_keep(&mut cluster, |_| Some("newer")).await;
     }
 }
 

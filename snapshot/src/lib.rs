@@ -19,6 +19,7 @@ mod clock;
 mod compact;
 mod compaction_pause;
 mod copies;
+mod damaged_manifests;
 mod erase;
 mod error;
 mod file_cache;

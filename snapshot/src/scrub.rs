@@ -154,7 +154,8 @@ impl PartitionScan {
                 Err(SnapshotError::Corrupt(what)) => {
                     self.rows = None;
                     page.unreadable = Some(Unreadable { after: self.last.clone(), what });
-                    page.more = self.pass_over();
+                    // If the state itself cannot be opened, no other range can be read either.
+                    page.more = self.db.is_some() && self.pass_over();
                     Ok(page)
                 }
                 // Return the rows that were read. If the error persists, the next page reports it.

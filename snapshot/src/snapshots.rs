@@ -29,12 +29,12 @@ use crate::{
     clock::StoreClock,
     compaction_pause::Hold,
     copies::{Copies, Place},
+    damaged_manifests::intact_manifest,
     file_cache::FileStores,
     hybrid::Hybrid,
     merge::RecordMerge,
     settings,
     store::Store,
-    stored_step::intact_manifest,
     tables::KnownTables,
     unheld::{OneManifest, UNHELD},
 };
@@ -491,6 +491,32 @@ impl Shared {
         checkpoint: Checkpoint,
         through: Through,
     ) -> Result<slatedb::DbReader, SnapshotError> {
+        let what = match self.build_reader(partition, checkpoint, through).await {
+            Err(SnapshotError::Corrupt(what)) => what,
+            other => return other,
+        };
+        let is_listed = |manifest: &VersionedManifest| {
+            manifest.checkpoints().iter().any(|known| known.id.as_u128() == checkpoint.id)
+        };
+        let admin = self.admin(partition);
+        match bounded(STORE_DEADLINE, async { Ok(admin.read_manifest(None).await?) }).await {
+            Ok(Some(latest)) if is_listed(&latest) => Err(SnapshotError::Corrupt(what)),
+            // SlateDB reports a collected checkpoint as damage.
+            Ok(_) => Err(SnapshotError::Gone),
+            // It looks checkpoints up in the newest manifest, but a backup must not depend on that one.
+            Err(SnapshotError::Corrupt(_)) => {
+                self.build_reader(partition, Checkpoint { id: UNHELD, ..checkpoint }, through).await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn build_reader(
+        &self,
+        partition: PartitionId,
+        checkpoint: Checkpoint,
+        through: Through,
+    ) -> Result<slatedb::DbReader, SnapshotError> {
         if self.closing.is_cancelled() {
             return Err(SnapshotError::Closed);
         }
@@ -517,20 +543,7 @@ impl Shared {
         let path = self.db_path(partition);
         let building =
             opening(path, STORE_DEADLINE, async { Ok(Box::pin(builder.build()).await?) });
-        let outcome = self.options.upkeep.run(building).await?;
-        match outcome {
-            // SlateDB reports a collected checkpoint as damage, so look whether the checkpoint still exists.
-            Err(SnapshotError::Corrupt(what)) => {
-                let admin = self.admin(partition);
-                let latest =
-                    bounded(STORE_DEADLINE, async { Ok(admin.read_manifest(None).await?) }).await?;
-                let listed = latest.is_some_and(|manifest| {
-                    manifest.checkpoints().iter().any(|known| known.id.as_u128() == checkpoint.id)
-                });
-                Err(if listed { SnapshotError::Corrupt(what) } else { SnapshotError::Gone })
-            }
-            other => other,
-        }
+        self.options.upkeep.run(building).await?
     }
 }
 

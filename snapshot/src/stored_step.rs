@@ -7,12 +7,13 @@ use std::collections::HashMap;
 
 use futures::future::BoxFuture;
 use object_store::{ObjectStoreExt as _, path::Path};
-use slatedb::{DbReader, DbReaderMode, PathResolver, VersionedManifest, admin::Admin};
+use slatedb::{DbReader, DbReaderMode, PathResolver, VersionedManifest};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
     Meta, SnapshotError, Snapshots, Store, StoreError,
     clock::StoreClock,
+    damaged_manifests::{Newest, intact_manifest},
     rows::META_KEY,
     settings,
     snapshots::{Shared, bounded, opening},
@@ -80,15 +81,9 @@ impl Snapshots {
         let shared = &self.shared;
         opening(shared.db_path(p), shared.options.step_deadline, async move {
             let admin = shared.admin(p);
-            let mut newest = match admin.read_manifest(None).await.map_err(SnapshotError::from) {
-                Err(error @ SnapshotError::Corrupt(_)) => {
-                    let manifest = shared.manifest_numbers(p).await?.pop().ok_or(error)?;
-                    match intact_manifest(&admin, manifest).await? {
-                        None => return Ok(StoredStep::Damaged { manifest }),
-                        newer => newer,
-                    }
-                }
-                read => read?,
+            let mut newest = match shared.newest_manifest(p).await? {
+                Newest::Intact(manifest) => manifest.map(|it| *it),
+                Newest::Damaged(manifest) => return Ok(StoredStep::Damaged { manifest }),
             };
             while let Some(manifest) = newest.filter(has_step) {
                 if shared.missing_table(p, &manifest, &mut HashMap::new()).await?.is_none() {
@@ -142,7 +137,7 @@ impl Shared {
     }
 
     /// The numbers of a partition's manifests, oldest first.
-    async fn manifest_numbers(&self, p: PartitionId) -> Result<Vec<u64>, StoreError> {
+    pub(crate) async fn manifest_numbers(&self, p: PartitionId) -> Result<Vec<u64>, StoreError> {
         let listed = self.store.list_all(&self.db_path(p).join("manifest")).await?;
         let mut numbers: Vec<u64> = listed
             .iter()
@@ -192,17 +187,6 @@ impl Shared {
         });
         let row = self.tasks.spawn(reading).await.map_err(|_| SnapshotError::Closed)??;
         row.map_or(Ok(Meta::default()), |row| Meta::decode(row).map_err(SnapshotError::Corrupt))
-    }
-}
-
-/// Reads a manifest; `None` if it is missing or damaged.
-pub(crate) async fn intact_manifest(
-    admin: &Admin,
-    number: u64,
-) -> Result<Option<VersionedManifest>, SnapshotError> {
-    match admin.read_manifest(Some(number)).await.map_err(SnapshotError::from) {
-        Err(SnapshotError::Corrupt(_)) => Ok(None),
-        read => read,
     }
 }
 

@@ -47,7 +47,7 @@ pub enum Mismatch {
     )]
     Torn,
     /// The store's newest manifest is damaged.
-    #[error("the object db/manifest/{manifest:020}.manifest is damaged")]
+    #[error("its newest manifest in the store, number {manifest}, is damaged")]
     Damaged {
         /// Its number.
         manifest: u64,
@@ -201,6 +201,15 @@ impl Engine {
             self.compare_with_store(p).await?;
         }
         self.refuse_mismatch(p)
+    }
+
+    /// Sets a mismatch if the store's newest manifest is damaged. [`Self::check_store`] misses that if a backup or a
+    /// compaction has written it after the known one.
+    pub(crate) async fn check_newest_manifest(&self, p: PartitionId) {
+        // The watch of the store reports one that does not answer.
+        if self.snapshots.is_newest_damaged(p).await.unwrap_or(false) {
+            let _ = self.compare_with_store(p).await;
+        }
     }
 
     /// Reads the store's newest step, and sets or ends the partition's mismatch.

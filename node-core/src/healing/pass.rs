@@ -102,6 +102,24 @@ impl Healer {
         self.report_unrepaired(&report, is_from_start).await;
     }
 
+    /// Reports damaged manifests.
+    async fn check_manifests(&self, p: PartitionId) -> Result<(), SnapshotError> {
+        let snapshots = self.engine.snapshots();
+        let damaged = snapshots.damaged_manifests(p).await?;
+        for number in &damaged {
+            self.count(p, |report| report.unreadable += 1);
+            self.find(format!(
+                "partition {p}: the manifest {} is damaged, and new snapshots, a backup or the history need it; put an \
+                 intact copy back",
+                snapshots.manifest_name(p, *number)
+            ));
+        }
+        if !damaged.is_empty() {
+            self.engine.check_newest_manifest(p).await;
+        }
+        Ok(())
+    }
+
     /// Reports the damage that a pass has left. A pass over all rows that leaves none ends the report.
     async fn report_unrepaired(&self, report: &PartitionScrub, is_from_start: bool) {
         let (p, me) = (report.partition, self.engine.node());
@@ -137,10 +155,17 @@ impl Healer {
     ) -> bool {
         let mut again_after = AGAIN_AFTER;
         let (mut gone, mut read) = (0, PartsRead::default());
-        let mut noting = Noting::new();
+        let (mut noting, mut has_checked_manifests) = (Noting::new(), false);
         loop {
             let began = Instant::now();
-            match scan.page(TAIL_ENTRIES_MAX, HEALING_PAGE_BYTES).await {
+            let next = async {
+                if !has_checked_manifests {
+                    self.check_manifests(p).await?;
+                    has_checked_manifests = true;
+                }
+                scan.page(TAIL_ENTRIES_MAX, HEALING_PAGE_BYTES).await
+            };
+            match next.await {
                 Ok(page) => {
                     (gone, again_after) = (0, AGAIN_AFTER);
                     let (more, bytes) = (page.more, page.bytes);
@@ -236,7 +261,8 @@ impl Healer {
                 |key| format!("key {:016x}", xxhash_rust::xxh3::xxh3_64(key)),
             );
             self.find(format!(
-                "partition {p}: a block after {after} cannot be read ({}); only a backup can restore it",
+                "partition {p}: a block after {after} cannot be read ({}); without an intact copy of its object, only a \
+                 backup can restore it",
                 unreadable.what
             ));
         }

@@ -26,8 +26,8 @@ use crate::{
 /// The subject of the damage.
 pub(super) const SUBJECT: &str = "snapshots that the store lacks";
 /// The two ways out.
-pub(super) const CURE: &str = "Put the newest copy of the store back. If there is none, stop all nodes and start them \
-     with --accept-loss: that gives up all writes to these partitions that the store lacks";
+pub(super) const CURE: &str = "Put the lost objects back from the newest copy of the store. If there is none, stop all \
+     nodes and start them with --accept-loss: that gives up all writes to these partitions that the store lacks";
 /// Partitions that are compared or given up at the same time.
 const AT_ONCE: usize = 8;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -103,11 +103,18 @@ impl Node {
         let mut all = engine.mismatches();
         all.retain(|_, mismatch| *mismatch != Mismatch::GivenUp);
         let (first, mismatch) = all.first_key_value()?;
-        Some(format!(
-            "the object store {} is an older copy, or has lost objects, of {} (in partition {first}, {mismatch})",
-            engine.snapshots().store().url(),
-            named(&all.keys().copied().collect::<Vec<_>>()),
-        ))
+        let snapshots = engine.snapshots();
+        let (url, partitions) =
+            (snapshots.store().url(), named(&all.keys().copied().collect::<Vec<_>>()));
+        Some(match mismatch {
+            Mismatch::Damaged { manifest } => format!(
+                "the object store {url} has lost objects of {partitions} (the manifest {} is damaged)",
+                snapshots.manifest_name(*first, *manifest)
+            ),
+            _ => format!(
+                "the object store {url} is an older copy, or has lost objects, of {partitions} (in partition {first}, {mismatch})"
+            ),
+        })
     }
 
     /// Waits until no other node serves steps that the store lacks. Its answers would bring lost values back. And it
@@ -145,6 +152,12 @@ impl Node {
             let text = format!("{lacks}. {me} accepts the loss as soon as you stop {others}");
             engine.findings().damage(SUBJECT, text);
             sleep(AGAIN_AFTER).await;
+            for (p, mismatch) in mismatches {
+                // The others may serve because they have skipped it.
+                if matches!(mismatch, Mismatch::Damaged { .. }) {
+                    retried(|| engine.compare_with_store(p)).await;
+                }
+            }
         }
     }
 
@@ -169,8 +182,11 @@ impl Node {
         engine.compare_with_store(p).await?;
         match engine.mismatches().get(&p) {
             None | Some(Mismatch::GivenUp) => return Ok(()),
-            Some(Mismatch::Torn | Mismatch::Damaged { .. }) => {
-                engine.snapshots().step_back(p).await?
+            Some(Mismatch::Torn) => engine.snapshots().step_back(p).await?,
+            Some(Mismatch::Damaged { manifest }) => {
+                if self.skip_manifest(p, *manifest).await? {
+                    return Ok(());
+                }
             }
             Some(Mismatch::Lacks { .. }) => {}
         }
@@ -179,6 +195,23 @@ impl Node {
         let stepped = self.snapshotter.step_here(p).await;
         engine.set_giving_up(p, false);
         stepped.map(drop)
+    }
+
+    /// Goes back to the manifest before a damaged one. Returns true if that needs no new timeline: a manifest of a backup or
+    /// a compaction adds no step, so the journals still continue the one before it.
+    async fn skip_manifest(&self, p: PartitionId, manifest: u64) -> Result<bool, StepError> {
+        let engine = self.replica.engine();
+        engine.snapshots().step_back(p).await?;
+        engine.findings().loss(format!(
+            "--accept-loss gave up the damaged manifest {}; verify the newest backup, which may have needed it",
+            engine.snapshots().manifest_name(p, manifest)
+        ));
+        // A new folder cannot tell what the manifest has added.
+        if engine.known_steps().get(&p).is_none_or(|known| known.manifest == 0) {
+            return Ok(false);
+        }
+        engine.compare_with_store(p).await?;
+        Ok(matches!(engine.mismatches().get(&p), None | Some(Mismatch::GivenUp)))
     }
 
     /// Drops the entries of partitions that were given up, for all later starts too, and marks them for a refill. If this

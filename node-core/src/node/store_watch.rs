@@ -126,6 +126,9 @@ impl Node {
             {
                 engine.check_store(*p).await?;
             }
+            if let Some((p, _)) = steps.get(round % steps.len().max(1)) {
+                engine.check_newest_manifest(*p).await;
+            }
             return self.look_for_log(round).await;
         }
         let next = match round % LOG_EVERY {

@@ -299,6 +299,9 @@ impl Snapshotter {
             // After any error, the next step opens a fresh writer.
             drop(self.take_writer(p, &mut writer));
         }
+        if matches!(result, Err(StepError::Snapshot(SnapshotError::Corrupt(_)))) {
+            self.engine.check_newest_manifest(p).await;
+        }
         result
     }
 

@@ -254,6 +254,28 @@ async fn a_flipped_bit_in_any_byte_of_a_manifest_is_found() {
 }
 
 #[tokio::test]
+async fn a_damaged_manifest_is_listed_and_spoils_no_other_backup() {
+    let world = World::memory();
+    world.named().await;
+    let (node, backups) = (world.node().await, world.backups().await);
+    let mut writer = node.writer(P).await.expect("a writer");
+    writer.step(step(vec![row(&key_of_p(0), 1, "x", true)], 1)).await.expect("a step");
+    writer.close().await;
+    let (older, newest) = (create(&backups, "older").await, create(&backups, "newest").await);
+    for (damaged, other) in [(&older, &newest), (&newest, &older)] {
+        assert!(node.damaged_manifests(P).await.expect("read").is_empty());
+        let number = damaged.partitions[&P].checkpoint.manifest;
+        let path = node.shared.manifest_path(P, number);
+        let intact = world.store.read(&path).await.expect("read").expect("there");
+        world.store.overwrite(&path, intact.slice(..40)).await.expect("cut");
+        assert_eq!(node.is_newest_damaged(P).await.expect("read"), damaged.name == newest.name);
+        assert_eq!(node.damaged_manifests(P).await.expect("read"), [number].into());
+        assert_eq!(verified(&backups, other).await[&P].records, 1);
+        world.store.overwrite(&path, intact).await.expect("put back");
+    }
+}
+
+#[tokio::test]
 async fn a_record_with_a_wrong_checksum_and_a_count_that_changed_are_damage() {
     let world = World::memory();
     world.named().await;
