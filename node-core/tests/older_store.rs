@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::{ObjectStoreExt as _, path::Path};
 use tako_flatbuf::{NodeState, OrphanOrder, ScrubOrder};
+use tako_journal::fault::MemDisk;
 use tako_node_core::{
     node::{Node, NodeError, NodeOptions},
     replication::FeedError,
@@ -460,9 +461,15 @@ async fn a_damaged_manifest_without_a_step_is_found_by_a_step_or_a_scrub_and_cos
         }
         let named = format!("the manifest {path} is damaged");
         eventually("it is named", async || damages(&cluster, "n1").contains(&named)).await;
+        sleep(Duration::from_secs(2)).await;
         cluster.crash_all().await;
         must_refuse(&mut cluster, "n1").await;
-        for id in THREE {
+        // The new disk comes first, but leaves the decision to the others.
+        let disks = std::mem::replace(&mut cluster.disk, Arc::new(MemDisk::default()));
+        start(&mut cluster, "n3", true).await.expect("it starts");
+        cluster.disk = disks;
+        sleep(Duration::from_secs(3)).await;
+        for id in ["n1", "n2"] {
             start(&mut cluster, id, true).await.expect("it starts");
         }
         for id in THREE {

@@ -1,6 +1,6 @@
 //! Finds the damaged manifests of a partition. `store/manifests.rs` compares their checksums.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use slatedb::{VersionedManifest, admin::Admin};
@@ -8,6 +8,7 @@ use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
     SnapshotError, Snapshots,
+    backup::BackupName,
     snapshots::{Shared, opening},
 };
 
@@ -17,6 +18,17 @@ pub(crate) enum Newest {
     Intact(Option<Box<VersionedManifest>>),
     /// The number of the manifest.
     Damaged(u64),
+}
+
+/// What a damaged manifest spoils.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NeededBy {
+    /// It is the newest one, so no step can follow.
+    Partition,
+    /// The backup with this name.
+    Backup(String),
+    /// A period of the history.
+    History,
 }
 
 impl Snapshots {
@@ -43,22 +55,34 @@ impl Snapshots {
     ///
     /// # Errors
     /// [`SnapshotError`] if the store fails.
-    pub async fn damaged_manifests(&self, p: PartitionId) -> Result<BTreeSet<u64>, SnapshotError> {
+    pub async fn damaged_manifests(
+        &self,
+        p: PartitionId,
+    ) -> Result<BTreeMap<u64, NeededBy>, SnapshotError> {
         let checkpoints = match self.shared.newest_manifest(p).await? {
-            Newest::Damaged(number) => return Ok([number].into()),
+            Newest::Damaged(number) => return Ok([(number, NeededBy::Partition)].into()),
             Newest::Intact(newest) => {
                 newest.map(|it| it.checkpoints().to_vec()).unwrap_or_default()
             }
         };
-        let (now, mut damaged) = (self.shared.wall.now_micros().cast_signed(), BTreeSet::new());
+        let (now, mut damaged) = (self.shared.wall.now_micros().cast_signed(), BTreeMap::new());
         for checkpoint in checkpoints {
             let has_expired = checkpoint.expire_time.is_some_and(|at| at.timestamp_micros() <= now);
-            if checkpoint.name.is_none() || has_expired {
-                continue;
-            }
+            let needed_by = match checkpoint
+                .name
+                .as_deref()
+                .filter(|_| !has_expired)
+                .map(BackupName::in_checkpoint)
+            {
+                None => continue,
+                Some(Some(backup)) => NeededBy::Backup(backup.to_owned()),
+                Some(None) => NeededBy::History,
+            };
             match self.shared.manifest_of(p, &checkpoint).await {
                 Ok(_) => {}
-                Err(SnapshotError::Corrupt(_)) => damaged.extend([checkpoint.manifest_id]),
+                Err(SnapshotError::Corrupt(_)) => {
+                    damaged.extend([(checkpoint.manifest_id, needed_by)])
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -53,6 +53,7 @@ mod upkeep;
 mod writer;
 
 pub use changes::{ChangeBlock, Changed, StepChanges};
+pub use damaged_manifests::NeededBy;
 pub use error::SnapshotError;
 pub use file_cache::{CachedFiles, FILE_BLOCK_BYTES};
 pub use listed::Listed;

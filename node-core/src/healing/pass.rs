@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tako_flatbuf::{PartitionScrub, Record, Request, Response};
-use tako_snapshot::{PartitionScan, ScannedPage, SnapshotError};
+use tako_snapshot::{NeededBy, PartitionScan, ScannedPage, SnapshotError};
 use tako_types::{
     Kind, NAMESPACE_PARTS, PartitionId, StepNumber, StoredKey, Version,
     limits::{CALL_DEADLINE, HEALING_PAGE_BYTES, TAIL_ENTRIES_MAX},
@@ -105,17 +105,20 @@ impl Healer {
     /// Reports damaged manifests.
     async fn check_manifests(&self, p: PartitionId) -> Result<(), SnapshotError> {
         let snapshots = self.engine.snapshots();
-        let damaged = snapshots.damaged_manifests(p).await?;
-        for number in &damaged {
+        for (number, needed_by) in snapshots.damaged_manifests(p).await? {
             self.count(p, |report| report.unreadable += 1);
+            let cure = match needed_by {
+                NeededBy::Partition => {
+                    self.engine.check_newest_manifest(p).await;
+                    "follow the cure in the status".to_owned()
+                }
+                NeededBy::Backup(name) => format!("delete the backup {name}, which needs it"),
+                NeededBy::History => "wait until its period of the history has expired".to_owned(),
+            };
+            let path = snapshots.manifest_name(p, number);
             self.find(format!(
-                "partition {p}: the manifest {} is damaged, and new snapshots, a backup or the history need it; put an \
-                 intact copy back",
-                snapshots.manifest_name(p, *number)
+                "partition {p}: the manifest {path} is damaged; put an intact copy back, or {cure}"
             ));
-        }
-        if !damaged.is_empty() {
-            self.engine.check_newest_manifest(p).await;
         }
         Ok(())
     }
@@ -129,8 +132,9 @@ impl Healer {
         let subject = format!("records of partition {p}");
         if 0 < left {
             let text = format!(
-                "the scrub could not repair partition {p} in {left} places, which `tako ctl log {me}` names; put lost \
-                 objects back, write damaged keys again, or restore a backup. This report ends with the next clean scrub"
+                "the scrub could not repair partition {p} in {left} places, which `tako ctl log {me}` names. Unless it \
+                 gives another cure, put lost objects back, write damaged keys again, or restore a backup. \
+                 This report ends with the next clean scrub"
             );
             self.engine.findings().damage(&subject, text);
             self.note_damage(p).await;

@@ -27,12 +27,15 @@ use crate::{
 pub(super) const SUBJECT: &str = "snapshots that the store lacks";
 /// The two ways out.
 pub(super) const CURE: &str = "Put the lost objects back from the newest copy of the store. If there is none, stop all \
-     nodes and start them with --accept-loss: that gives up all writes to these partitions that the store lacks";
+     nodes and start them with --accept-loss, first those that have their disks. That may give up all writes to \
+     these partitions since their last intact snapshot";
 /// Partitions that are compared or given up at the same time.
 const AT_ONCE: usize = 8;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Time that a node leaves to each replica before it, because their steps would fence each other.
 const TURN: Duration = Duration::from_millis(500);
+/// Time that a new folder leaves to the others if a manifest is damaged. Only they can tell that no step is lost.
+const NEW_FOLDER_TURN: Duration = Duration::from_secs(15);
 /// Partitions that a message names.
 const NAMED_MAX: usize = 8;
 
@@ -51,6 +54,12 @@ impl Node {
             }
             tracing::warn!("{lacks}; this node accepts the loss");
             self.await_stop_of_others(&lacks).await;
+            let cannot_tell = |(p, mismatch)| {
+                matches!(mismatch, Mismatch::Damaged { .. }) && !self.has_seen_step(p)
+            };
+            if engine.mismatches().into_iter().any(cannot_tell) {
+                sleep(NEW_FOLDER_TURN).await;
+            }
             let (begun, mut all) =
                 (Instant::now(), Vec::from_iter(engine.mismatches().into_keys()));
             all.sort_by_cached_key(|p| self.turn(*p));
@@ -207,11 +216,16 @@ impl Node {
             engine.snapshots().manifest_name(p, manifest)
         ));
         // A new folder cannot tell what the manifest has added.
-        if engine.known_steps().get(&p).is_none_or(|known| known.manifest == 0) {
+        if !self.has_seen_step(p) {
             return Ok(false);
         }
         engine.compare_with_store(p).await?;
         Ok(matches!(engine.mismatches().get(&p), None | Some(Mismatch::GivenUp)))
+    }
+
+    /// False for a new folder, which at most expects a step.
+    fn has_seen_step(&self, p: PartitionId) -> bool {
+        self.replica.engine().known_steps().get(&p).is_some_and(|known| 0 < known.manifest)
     }
 
     /// Drops the entries of partitions that were given up, for all later starts too, and marks them for a refill. If this

@@ -43,6 +43,11 @@ impl BackupName {
         format!("{CHECKPOINT}{}", self.0)
     }
 
+    /// The name of the backup that a checkpoint's name stands for, if any.
+    pub(crate) fn in_checkpoint(name: &str) -> Option<&str> {
+        name.strip_prefix(CHECKPOINT)
+    }
+
     /// True if `name` is that of a backup's checkpoint.
     pub(super) fn is_of_checkpoint(name: &str) -> bool {
         name.starts_with(CHECKPOINT)

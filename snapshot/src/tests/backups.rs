@@ -262,14 +262,17 @@ async fn a_damaged_manifest_is_listed_and_spoils_no_other_backup() {
     writer.step(step(vec![row(&key_of_p(0), 1, "x", true)], 1)).await.expect("a step");
     writer.close().await;
     let (older, newest) = (create(&backups, "older").await, create(&backups, "newest").await);
-    for (damaged, other) in [(&older, &newest), (&newest, &older)] {
+    for (damaged, other, needed_by) in [
+        (&older, &newest, crate::NeededBy::Backup("older".into())),
+        (&newest, &older, crate::NeededBy::Partition),
+    ] {
         assert!(node.damaged_manifests(P).await.expect("read").is_empty());
         let number = damaged.partitions[&P].checkpoint.manifest;
         let path = node.shared.manifest_path(P, number);
         let intact = world.store.read(&path).await.expect("read").expect("there");
         world.store.overwrite(&path, intact.slice(..40)).await.expect("cut");
         assert_eq!(node.is_newest_damaged(P).await.expect("read"), damaged.name == newest.name);
-        assert_eq!(node.damaged_manifests(P).await.expect("read"), [number].into());
+        assert_eq!(node.damaged_manifests(P).await.expect("read"), [(number, needed_by)].into());
         assert_eq!(verified(&backups, other).await[&P].records, 1);
         world.store.overwrite(&path, intact).await.expect("put back");
     }

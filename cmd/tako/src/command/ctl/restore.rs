@@ -135,7 +135,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
             Some(found.map_err(|error| match error.kind() {
                 ErrorKind::Corrupt if !args.accept_loss => Failure::new(
                     error.kind(),
-                    format!("{error}; if objects of the log are missing, put them back, or give --accept-loss"),
+                    format!("{error}; if objects of the log are missing, put them back, or give --accept-loss. After other damage, restore a --backup"),
                 ),
                 _ => error,
             })?)
