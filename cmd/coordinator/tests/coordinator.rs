@@ -249,7 +249,7 @@ async fn a_restart_keeps_the_number_and_ten_documents_are_kept() {
         running.stop().await;
     }
     let folder = case.folder.path().join("var/etc/coordinator-c1");
-    assert_eq!(names(&folder).len(), 10);
+    assert_eq!(names(&folder)[10..], ["replaced.yaml"]);
     assert_eq!(names(&folder)[9], "00000000000000000012.json");
     // A damaged newest configuration is skipped, and does not hide the one before.
     std::fs::write(folder.join("00000000000000000013.json"), b"{\"epoch\"").expect("written");
