@@ -6,7 +6,9 @@ use rusqlite::{Connection, OptionalExtension as _};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Bounds, Failure, Script, ScriptError, Session, Summary, Transaction, failure::unsent, text,
+    Bounds, Failure, Script, ScriptError, Session, Summary, Transaction,
+    failure::{message, unsent},
+    text,
 };
 
 /// Longest answer that is kept for a repeated request.
@@ -36,7 +38,7 @@ impl Session {
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
         transaction: &mut Transaction,
     ) -> Result<Summary, Failure> {
-        self.connection.execute_batch(REQUESTS)?;
+        self.connection.execute_batch(REQUESTS).map_err(of_table)?;
         let frees_room = script.bounds.quota_bytes.is_some() && text::only_deletes(&script.sql);
         let used_before = frees_room.then(|| self.used_pages()).transpose()?;
         if let Some(answer) = self.earlier_answer(script, key)? {
@@ -73,7 +75,8 @@ impl Session {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let known = self
             .connection
-            .prepare_cached("SELECT body, answer FROM tako_requests WHERE key = ?1")?
+            .prepare_cached("SELECT body, answer FROM tako_requests WHERE key = ?1")
+            .map_err(of_table)?
             .query_row([key], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, Option<Vec<u8>>>(1)?)));
         let Some((body, answer)) = known.optional()? else { return Ok(None) };
         if body != digest(script)
@@ -83,6 +86,19 @@ impl Session {
         }
         Ok(Some(answer.unwrap_or_default()))
     }
+}
+
+/// Explains the error of a statement on the table, if the user has made one with its name.
+fn of_table(error: rusqlite::Error) -> Failure {
+    let text = message(&error);
+    if !text.starts_with("no such column") && !text.ends_with("may not be indexed") {
+        return error.into();
+    }
+    ScriptError::Sql(format!(
+        "Tako keeps idempotency keys in the table tako_requests, but this database has another table or view of that \
+         name ({text}); rename or drop it, in a request without an Idempotency-Key"
+    ))
+    .into()
 }
 
 /// Adds a request to the table, and forgets expired ones.

@@ -232,6 +232,19 @@ fn a_kept_statement_follows_changes_of_the_schema_and_their_rollback() {
 }
 
 #[test]
+fn a_table_with_the_name_of_the_keys_table_is_named_as_the_cause() {
+    for (kind, rest) in [("TABLE", "(id)"), ("TABLE", "(id, at)"), ("VIEW", "AS SELECT 1")] {
+        let mut session = empty();
+        ok(&mut session, &format!("CREATE {kind} tako_requests {rest}"));
+        let with_key = Script { key: Some("k".into()), ..script("CREATE TABLE t (a)") };
+        let said = run(&mut session, &with_key).expect_err("refused").to_string();
+        assert!(said.contains("rename or drop it"), "{said}");
+        ok(&mut session, &format!("DROP {kind} tako_requests"));
+        run(&mut session, &with_key).expect("cured");
+    }
+}
+
+#[test]
 fn expired_requests_are_found_without_reading_the_others() {
     let mut session = empty();
     for (key, now_seconds) in [("old", 1), ("new", 2 * once::REMEMBERED_SECONDS)] {
