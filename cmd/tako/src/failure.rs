@@ -19,11 +19,12 @@ use tako_types::ErrorKind;
 pub(crate) struct Failure {
     kind: ErrorKind,
     text: String,
+    is_closed_pipe: bool,
 }
 
 impl Failure {
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        Self { kind, text: text.into() }
+        Self { kind, text: text.into(), is_closed_pipe: false }
     }
 
     /// An error that the user cures by changing arguments or the configuration.
@@ -34,6 +35,17 @@ impl Failure {
     /// An error because something needed is missing now. It may be there later.
     pub(crate) fn unavailable(text: impl Into<String>) -> Self {
         Self::new(ErrorKind::Unavailable, text)
+    }
+
+    /// An error of a write to standard output.
+    pub(crate) fn of_output(error: &std::io::Error) -> Self {
+        let is_closed_pipe = error.kind() == std::io::ErrorKind::BrokenPipe;
+        Self { is_closed_pipe, ..Self::unavailable(format!("cannot write: {error}")) }
+    }
+
+    /// True if the reader of the output has ended, as `| head` does. The user needs no message for that.
+    pub(crate) fn is_closed_pipe(&self) -> bool {
+        self.is_closed_pipe
     }
 
     /// The kind, from which a caller decides how to react.
@@ -52,7 +64,7 @@ impl Failure {
             }
             cause = error.source();
         }
-        Self { kind, text: with_store_cure(text) }
+        Self::new(kind, with_store_cure(text))
     }
 
     /// The exit codes that `tako --help` lists.

@@ -131,8 +131,9 @@ impl Healer {
         let left = report.bad.saturating_sub(report.healed + torn) + report.unreadable;
         let subject = format!("records of partition {p}");
         if 0 < left {
+            let places = if left == 1 { "place" } else { "places" };
             let text = format!(
-                "the scrub could not repair partition {p} in {left} places, which `tako ctl log {me}` names. Unless it \
+                "the scrub could not repair partition {p} in {left} {places}, which `tako ctl log {me}` names. Unless it \
                  gives another cure, put lost objects back, write damaged keys again, or restore a backup. \
                  This report ends with the next clean scrub"
             );

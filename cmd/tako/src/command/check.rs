@@ -21,7 +21,7 @@ use tako_types::{
     text_of,
 };
 
-use crate::failure::Failure;
+use crate::{command::output::print_bytes, failure::Failure};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -76,9 +76,7 @@ pub(crate) fn run(args: &CheckArgs) -> Result<ExitCode, Failure> {
         CheckFormat::Yaml => config.effective_yaml() + &shares(&config, memory),
         CheckFormat::Json => masked_json(&config)?,
     };
-    io::stdout()
-        .write_all(shown.as_bytes())
-        .map_err(|error| Failure::unavailable(format!("cannot write: {error}")))?;
+    print_bytes(shown.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 

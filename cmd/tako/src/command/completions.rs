@@ -1,11 +1,11 @@
 //! `tako completions` and `tako man`: shell completions and manual pages, generated from the commands.
 
-use std::{fs, io, io::Write as _, path::PathBuf, process::ExitCode};
+use std::{fs, io, path::PathBuf, process::ExitCode};
 
 use clap::{Args, CommandFactory as _};
 use clap_complete::{Shell, generate};
 
-use crate::{arguments::Arguments, failure::Failure};
+use crate::{arguments::Arguments, command::output::print_bytes, failure::Failure};
 
 /// Arguments of `tako completions`.
 #[derive(Debug, Args)]
@@ -34,8 +34,7 @@ pub(crate) struct ManArgs {
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<ExitCode, Failure> {
     let mut script = Vec::new();
     generate(args.shell, &mut Arguments::command(), "tako", &mut script);
-    let written = io::stdout().write_all(&script);
-    written.map_err(|error| Failure::unavailable(format!("cannot write: {error}")))?;
+    print_bytes(&script)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -87,8 +87,22 @@ pub(crate) fn print_json(value: &Value) -> Result<(), Failure> {
 
 /// Prints a text and a line end to standard output.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
-    writeln!(io::stdout(), "{text}")
-        .map_err(|error| Failure::unavailable(format!("cannot write: {error}")))
+    print_bytes(format!("{text}\n").as_bytes())
+}
+
+/// Prints bytes to standard output. As in [`say`], a closed pipe is no error.
+pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    write(bytes).or_else(|failure| if failure.is_closed_pipe() { Ok(()) } else { Err(failure) })
+}
+
+/// Prints a line of a long or endless output. A closed pipe ends the command, without a message.
+pub(crate) fn print_next(text: &str) -> Result<(), Failure> {
+    write(format!("{text}\n").as_bytes())
+}
+
+fn write(bytes: &[u8]) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| Failure::of_output(&error))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader},
+    io::{BufRead as _, BufReader, Write as _},
     process::{Command, Stdio},
     sync::mpsc,
     thread,
@@ -305,5 +305,38 @@ fn the_configuration_in_force_is_printed_as_a_valid_file() {
         let file = Config::parse(&String::from_utf8_lossy(&done.stdout)).expect("a valid file");
         assert_eq!(file.to_canonical_json(), in_force.to_canonical_json());
         assert_eq!(file.epoch, None);
+    }
+}
+
+#[test]
+fn a_closed_pipe_needs_no_message_but_a_full_disk_does() {
+    let cluster = Cluster::started(1);
+    must_put(cluster.proxy, "key", "value");
+    let run = |words: &str, out: Stdio| {
+        let done = Command::new(env!("CARGO_BIN_EXE_tako"))
+            .args(words.split(' '))
+            .env("TAKO_URL", format!("http://127.0.0.1:{}", cluster.proxy))
+            .env("TAKO_COORDINATOR", format!("127.0.0.1:{}", cluster.coordinator))
+            .stdout(out)
+            .output()
+            .expect("it runs");
+        (done.status.code(), String::from_utf8_lossy(&done.stderr).into_owned())
+    };
+    // Long and endless outputs stop early, which their exit code shows.
+    for (words, code) in [
+        ("ctl ring", 0),
+        ("ctl get key", 0),
+        ("completions bash", 0),
+        ("ctl ls", 6),
+        ("ctl top", 6),
+    ] {
+        let (reader, closed) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        // A process that another test is starting may hold the reader for a moment.
+        wait_for("the pipe to close", || (&closed).write_all(b"\n").err());
+        assert_eq!(run(words, closed.into()), (Some(code), String::new()), "{words}");
+        let full = fs::File::options().write(true).open("/dev/full").expect("a device");
+        let (code, said) = run(words, full.into());
+        assert!(code == Some(6) && said.contains("cannot write"), "{words}: {said}");
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     arguments::host_and_port,
     command::{
         coordinators::CommonArgs,
-        output::{Output, print},
+        output::{Output, print, print_next},
     },
     failure::Failure,
     http::{Http, Method},
@@ -297,8 +297,8 @@ impl LogFilter {
         events.sort_by_key(|event| event["at"].as_u64());
         for event in &events {
             match self.output {
-                Output::Json => print(&event.to_string())?,
-                Output::Text => print(&line(event))?,
+                Output::Json => print_next(&event.to_string())?,
+                Output::Text => print_next(&line(event))?,
             }
         }
         Ok(())

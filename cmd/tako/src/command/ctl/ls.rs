@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::servers::AtUrl;
 use crate::{
-    command::output::{Output, print, print_json},
+    command::output::{Output, print_json, print_next},
     failure::Failure,
     http::escaped,
 };
@@ -68,7 +68,7 @@ pub(super) async fn run(args: LsArgs) -> Result<ExitCode, Failure> {
             Output::Json => all.extend(rows),
             Output::Text => {
                 for row in &rows {
-                    print(&line(row, args.long))?;
+                    print_next(&line(row, args.long))?;
                 }
             }
         }

@@ -26,7 +26,10 @@ use tako_types::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    command::{coordinators::ToAskArgs, output::Output},
+    command::{
+        coordinators::ToAskArgs,
+        output::{Output, print_bytes},
+    },
     failure::Failure,
     security::{TlsArgs, between_members},
 };
@@ -130,9 +133,7 @@ pub(crate) async fn run(args: ScrubArgs) -> Result<ExitCode, Failure> {
         Output::Text => result.text(),
         Output::Json => format!("{:#}\n", result.json()),
     };
-    io::stdout()
-        .write_all(shown.as_bytes())
-        .map_err(|error| Failure::unavailable(format!("cannot write: {error}")))?;
+    print_bytes(shown.as_bytes())?;
     result.verdict()
 }
 
@@ -303,7 +304,8 @@ impl Outcome {
         let damage_count = self.damage_count();
         if 0 < damage_count {
             let healed = self.sum(|row| row.healed);
-            let text = format!("damage was found in {damage_count} places; {healed} healed");
+            let places = if damage_count == 1 { "place" } else { "places" };
+            let text = format!("damage was found in {damage_count} {places}; {healed} healed");
             return Err(Failure::new(ErrorKind::Corrupt, text));
         }
         if !self.unread.is_empty() {

@@ -18,7 +18,7 @@ use self::{
 use crate::{
     command::{
         coordinators::CommonArgs,
-        output::{Output, print, print_json},
+        output::{Output, print, print_json, print_next},
     },
     failure::Failure,
     http::Http,
@@ -160,10 +160,10 @@ fn show(rows: &[Row], (output, waits): (Output, bool), before: &str) -> Result<(
     match output {
         Output::Json => {
             let nodes: Vec<Value> = rows.iter().map(Row::json).collect();
-            print(&json!({ "nodes": nodes }).to_string())
+            print_next(&json!({ "nodes": nodes }).to_string())
         }
-        Output::Text if waits => print(&format!("{before}{}", sample::waits(rows))),
-        Output::Text => print(&format!("{before}{}", sample::table(rows))),
+        Output::Text if waits => print_next(&format!("{before}{}", sample::waits(rows))),
+        Output::Text => print_next(&format!("{before}{}", sample::table(rows))),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::{
     fs,
-    io::{self, Read as _, Write as _},
+    io::{self, Read as _},
     path::PathBuf,
     process::ExitCode,
 };
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::servers::{AtUrl, body_of};
 use crate::{
-    command::output::{Output, print, print_json},
+    command::output::{Output, print, print_bytes, print_json},
     failure::Failure,
     http::{Answer, Method, Request, escaped, header::HeaderName},
 };
@@ -96,10 +96,7 @@ pub(super) async fn get(args: GetArgs) -> Result<ExitCode, Failure> {
         print_json(&told)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut out = io::stdout();
-    out.write_all(&bytes)
-        .and_then(|()| out.flush())
-        .map_err(|error| Failure::unavailable(format!("cannot write: {error}")))?;
+    print_bytes(&bytes)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::{ls::key_of, servers::AtUrl};
 use crate::{
-    command::output::{Output, print},
+    command::output::{Output, print_next},
     failure::Failure,
     http::escaped,
 };
@@ -69,8 +69,8 @@ pub(super) async fn run(args: WatchArgs) -> Result<ExitCode, Failure> {
         };
         match args.output {
             Output::Json if has_begun && changes.is_empty() => {}
-            Output::Json => print(&page.to_string())?,
-            Output::Text => changes.iter().try_for_each(|row| print(&line(row)))?,
+            Output::Json => print_next(&page.to_string())?,
+            Output::Text => changes.iter().try_for_each(|row| print_next(&line(row)))?,
         }
         if args.once && !changes.is_empty() {
             return Ok(ExitCode::SUCCESS);
