@@ -20,7 +20,7 @@ pub(crate) enum Newest {
     Damaged(u64),
 }
 
-/// What a damaged manifest spoils.
+/// The data that cannot be read without a manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NeededBy {
     /// It is the newest one, so no step can follow.

@@ -48,6 +48,7 @@ pub mod store;
 mod stored_step;
 mod survey;
 mod tables;
+mod timeline;
 mod unheld;
 mod upkeep;
 mod writer;
@@ -74,6 +75,7 @@ pub use store::fault;
 pub use store::{Counts, Published, Store, StoreError, StoreSettings, Window, Windows, counting};
 pub use stored_step::{ManifestMark, StoredStep};
 pub use survey::{Chores, Survey};
+pub use timeline::{TIMELINE_STEPS, timeline};
 pub use upkeep::Upkeep;
 pub use writer::{Committed, Maintained, PartitionWriter, StepInput, StepRow};
 

@@ -1,7 +1,7 @@
 //! Compares the steps that this node has seen with those that the store has (docs/decisions/0040-store-that-went-back.md).
 //!
-//! A *timeline* is a range of step numbers. The step that accepts a loss begins the next one, so its number tells every
-//! node that the steps and journal entries of earlier timelines are given up.
+//! The step that accepts a loss begins a [`timeline`], so its number tells every node that the steps and journal entries of
+//! earlier timelines are given up.
 //!
 //! Invariants:
 //! - A view is installed only if it continues the known step, on the same timeline.
@@ -16,19 +16,11 @@ use std::{
 use parking_lot::Mutex;
 use tako_flatbuf::RpcError;
 use tako_journal::KnownStep;
-use tako_snapshot::{ManifestMark, Meta, StoredStep};
+use tako_snapshot::{ManifestMark, Meta, StoredStep, TIMELINE_STEPS, timeline};
 use tako_types::{ErrorKind, Lsn, PartitionId, StepNumber};
 use tokio::sync::Notify;
 
 use super::{Engine, EngineError, View};
-
-/// Steps of one timeline. A partition with 100 steps a second would need 300 years for them.
-const TIMELINE_STEPS: u64 = 1_000_000_000_000;
-
-/// The number of the timeline that a step belongs to.
-pub(crate) fn timeline(step: StepNumber) -> u64 {
-    step.0 / TIMELINE_STEPS
-}
 
 /// The way in which the store fails to continue a step that this node knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

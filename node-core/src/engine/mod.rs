@@ -45,7 +45,6 @@ pub use audit::Audited;
 pub(crate) use changes::{folder_number, is_watched};
 pub use conditional::Prepared;
 pub use known_steps::Mismatch;
-pub(crate) use known_steps::timeline;
 use parking_lot::Mutex;
 pub use partition::{Missed, View};
 pub(crate) use tail::StepRecords;

@@ -13,12 +13,13 @@ use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use futures::{StreamExt as _, stream};
 use tako_flatbuf::NodeState;
+use tako_snapshot::timeline;
 use tako_types::{PartitionId, StepNumber};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Node, NodeError, startup::FoundAtStart};
 use crate::{
-    engine::{EngineError, Mismatch, timeline},
+    engine::{EngineError, Mismatch},
     membership::{Gossiper, PeerStatus},
     snapshotter::{StepError, rendezvous},
 };

@@ -1,10 +1,9 @@
 //! Checks that a step is written on top of the newest one, also if the store has lost that.
 
-use tako_snapshot::{PartitionWriter, SnapshotError};
+use tako_snapshot::{PartitionWriter, SnapshotError, timeline};
 use tako_types::PartitionId;
 
 use super::{Snapshotter, StepError, gather::Gathered};
-use crate::engine::timeline;
 
 impl Snapshotter {
     /// Refuses a writer whose step is older than the view of a replica, or of another timeline. Usually another writer has

@@ -50,7 +50,7 @@ impl BackupName {
 
     /// True if `name` is that of a backup's checkpoint.
     pub(super) fn is_of_checkpoint(name: &str) -> bool {
-        name.starts_with(CHECKPOINT)
+        Self::in_checkpoint(name).is_some()
     }
 }
 

@@ -42,6 +42,8 @@ impl Backups {
             if is_past && state.at_micros.saturating_add(SEARCHED_MICROS) < later.micros {
                 break;
             }
+            let follows_loss = state.loss_micros.is_some_and(|micros| micros <= later.micros);
+            state.is_damaged_later |= follows_loss && !is_past;
             let rows = match shared.rows_at(&later.place).await {
                 // Damage after a time must not prevent its restore.
                 Err(SnapshotError::Corrupt(_) | SnapshotError::Gone) => {
@@ -59,6 +61,8 @@ impl Backups {
             }
             kept.push(later);
         }
+        // The step that accepts a loss may have no records.
+        state.is_damaged_later |= state.loss_micros.is_some() && !is_past;
         state.later = kept;
         Ok(())
     }

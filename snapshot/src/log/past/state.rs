@@ -10,6 +10,7 @@ use crate::{
     Checkpoint, Meta, SnapshotError,
     log::{Head, SectionPlace, damaged},
     snapshots::Shared,
+    timeline,
 };
 
 /// A point in time.
@@ -52,8 +53,10 @@ pub struct PastState {
     pub(crate) last_step: Option<Box<Replaced>>,
     /// The flushes and steps after the time, oldest first.
     pub(crate) later: Vec<Later>,
-    /// True if the log is damaged where the first of them would be.
+    /// True if damage or an accepted loss has taken later ones that may have had writes of the state.
     pub(crate) is_damaged_later: bool,
+    /// The time of the first later step that accepted a loss. Writes are missing just before it.
+    pub(crate) loss_micros: Option<u64>,
     /// The partition shows that the cluster existed at this time; `None` if it never had a step.
     pub(crate) existed_micros: Option<u64>,
     /// The newest step in the store.
@@ -102,6 +105,8 @@ struct WalkBack {
     places: Vec<SectionPlace>,
     /// The records of the steps after `last`, newest first.
     later: Vec<SectionPlace>,
+    /// The time of the first of these steps that began a timeline.
+    loss_micros: Option<u64>,
     /// The earliest time that the steps so far can give.
     earliest_micros: u64,
     existed_micros: Option<u64>,
@@ -216,6 +221,7 @@ impl WalkBack {
             last: None,
             places: Vec::new(),
             later: Vec::new(),
+            loss_micros: None,
             existed_micros: None,
         }
     }
@@ -249,7 +255,11 @@ impl WalkBack {
 
     /// Takes the records of the present step from its entry, and moves to the step before.
     fn go_back(&mut self, path: &str, entry: &Head) -> Result<(), SnapshotError> {
-        self.step = Replaced::decode(entry.note.clone()).ok_or_else(|| damaged(path))?;
+        let before = Replaced::decode(entry.note.clone()).ok_or_else(|| damaged(path))?;
+        if self.last.is_none() && timeline(before.meta.step) < timeline(self.step.meta.step) {
+            self.loss_micros = Some(self.step.since_micros);
+        }
+        self.step = before;
         self.is_at_newest = false;
         let sections = SectionPlace::all_of(path, entry);
         if self.last.is_some() {
@@ -278,6 +288,7 @@ impl WalkBack {
             at_micros: self.point.at_micros,
             stored_micros,
             is_damaged_later: is_damaged && after.is_empty(),
+            loss_micros: self.loss_micros,
             later: after.into_iter().chain(self.later.into_iter().rev()).map(Later::of).collect(),
             existed_micros: self.existed_micros,
             newest_step: self.newest_step,

@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{self, BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
+    process::Command,
     thread,
     time::{Duration, Instant},
 };
@@ -268,5 +269,48 @@ fn values_return_with_exactly_their_expiry_and_flags() {
             http_with("PUT", cluster.proxy, "/values/a", wrong, b"").expect("an answer").0,
             400
         );
+    }
+}
+
+#[test]
+fn writes_that_were_given_up_leave_a_gap() {
+    let mut cluster = one_node("1s", "");
+    cluster.start();
+    let port = cluster.proxy;
+    must_put(port, "key", "first");
+    let before = stored(&cluster);
+    must_put(port, "key", "kept");
+    assert!(cluster.stop().success());
+    let (store, copy) = (cluster.var().join("store"), cluster.var().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&store, &copy]).status().expect("cp").success());
+
+    cluster.start();
+    let lost_from = format_time(now().parse().expect("a time"));
+    must_put(port, "key", "lost");
+    // A time is refused only from 7 s after the start of a gap.
+    thread::sleep(Duration::from_secs(7));
+    let within = stored(&cluster);
+    assert!(cluster.stop().success());
+    fs::remove_dir_all(&store).expect("removed");
+    fs::rename(&copy, &store).expect("renamed");
+    cluster.arguments = vec!["--accept-loss".to_owned()];
+    cluster.start();
+    assert_eq!(must_get(port, "key").as_deref(), Some("kept"));
+
+    let must_be_gap = || {
+        let args = ["--at", &within, "--prefix", "key", "--dry-run"];
+        let refused = command(&cluster, &args).output().expect("it runs");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("has a gap"), "{refused:?}");
+        let accepted = report(&cluster, &[&args[..], &["--accept-gap"]].concat());
+        assert!(accepted["reached"].as_str().expect("a time") < lost_from.as_str(), "{accepted}");
+    };
+    must_be_gap();
+    // Later records of the partition do not hide the gap.
+    must_put(port, "key", "new");
+    let after = stored(&cluster);
+    must_be_gap();
+    for (at, value) in [(before, "first"), (after, "new")] {
+        revert(&cluster, &["--at", &at, "--prefix", "key"]);
+        assert_eq!(must_get(port, "key").as_deref(), Some(value));
     }
 }
