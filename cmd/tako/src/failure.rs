@@ -43,7 +43,7 @@ impl Failure {
         Self { is_closed_pipe, ..Self::unavailable(format!("cannot write: {error}")) }
     }
 
-    /// True if the reader of the output has ended, as `| head` does. The user needs no message for that.
+    /// True if the reader of the output has ended, as `| head` does. That is no error for the user.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         self.is_closed_pipe
     }

@@ -80,7 +80,7 @@ fn main() -> ExitCode {
         .and_then(|code| command::output::check_all_was_said().map(|()| code));
     match done {
         Ok(code) => code,
-        Err(failure) if failure.is_closed_pipe() => failure.exit_code(),
+        Err(failure) if failure.is_closed_pipe() => ExitCode::SUCCESS,
         Err(failure) => {
             // Standard error may be closed, but the exit code still shows the failure.
             let _ = writeln!(io::stderr(), "tako: {failure}");

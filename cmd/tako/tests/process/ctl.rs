@@ -309,7 +309,7 @@ fn the_configuration_in_force_is_printed_as_a_valid_file() {
 }
 
 #[test]
-fn a_closed_pipe_needs_no_message_but_a_full_disk_does() {
+fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
     let cluster = Cluster::started(1);
     must_put(cluster.proxy, "key", "value");
     let run = |words: &str, out: Stdio| {
@@ -322,19 +322,12 @@ fn a_closed_pipe_needs_no_message_but_a_full_disk_does() {
             .expect("it runs");
         (done.status.code(), String::from_utf8_lossy(&done.stderr).into_owned())
     };
-    // Long and endless outputs stop early, which their exit code shows.
-    for (words, code) in [
-        ("ctl ring", 0),
-        ("ctl get key", 0),
-        ("completions bash", 0),
-        ("ctl ls", 6),
-        ("ctl top", 6),
-    ] {
+    for words in ["ctl ring", "ctl get key", "completions bash", "ctl ls", "ctl top"] {
         let (reader, closed) = std::io::pipe().expect("a pipe");
         drop(reader);
         // A process that another test is starting may hold the reader for a moment.
         wait_for("the pipe to close", || (&closed).write_all(b"\n").err());
-        assert_eq!(run(words, closed.into()), (Some(code), String::new()), "{words}");
+        assert_eq!(run(words, closed.into()), (Some(0), String::new()), "{words}");
         let full = fs::File::options().write(true).open("/dev/full").expect("a device");
         let (code, said) = run(words, full.into());
         assert!(code == Some(6) && said.contains("cannot write"), "{words}: {said}");
