@@ -61,6 +61,11 @@ impl SectionPlace {
     pub(crate) fn all_of(path: &str, head: &Head) -> impl Iterator<Item = Self> {
         head.sections.iter().map(|section| Self { path: path.to_owned(), section: section.clone() })
     }
+
+    /// False for the entry of a step.
+    fn is_of_flush(&self) -> bool {
+        self.path.rsplit('/').nth(1) == Some(FLUSHES)
+    }
 }
 
 /// The two numbers of a flush's name.

@@ -31,7 +31,14 @@ impl UndoError {
 
 impl From<BackupError> for UndoError {
     fn from(error: BackupError) -> Self {
-        Self::new(error.kind(), error.to_string())
+        let cure = match error {
+            BackupError::Gaps(_) => {
+                "; put the objects back, or give a time before they were written. Only tako ctl restore \
+                 --accept-loss can do without them"
+            }
+            _ => "",
+        };
+        Self::new(error.kind(), format!("{error}{cure}"))
     }
 }
 

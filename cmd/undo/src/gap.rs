@@ -28,6 +28,13 @@ pub(crate) async fn time_before_gaps<E, F: Future<Output = Result<Option<u64>, E
 /// The message for a time in a gap, with both ways to go on.
 pub(crate) fn refusal(at_micros: u64, start_micros: u64, offered_micros: Option<u64>) -> String {
     let (at, start) = (format_time(at_micros), format_time(start_micros));
+    if start_micros == 0 {
+        return format!(
+            "the store has no state of {at} that is known to be complete: it has lost all of a partition's earlier \
+             snapshots. Either give a time after that loss was accepted. Or keep your time and add --accept-gap: the \
+             result lacks all keys and databases of that partition"
+        );
+    }
     let offer = match offered_micros {
         Some(micros) if micros < start_micros => format!(
             "Another gap lies just before this one, so give --at {}, which also leaves out all writes in between",

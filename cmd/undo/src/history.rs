@@ -113,7 +113,8 @@ impl History<'_> {
         is_selected: KeyFilter<'_>,
         checked_micros: Option<u64>,
     ) -> Result<State, UndoError> {
-        let partitions = self.states_at(point, "finding the past state").await?;
+        let mut partitions = self.states_at(point, "finding the past state").await?;
+        self.backups.verify_log(&mut partitions).await?;
         let mut state = self.measure(point, partitions, is_selected).await?;
         match checked_micros {
             Some(micros) => {
@@ -182,9 +183,10 @@ impl History<'_> {
     async fn measure(
         &self,
         point: PointInTime,
-        partitions: BTreeMap<PartitionId, PastState>,
+        mut partitions: BTreeMap<PartitionId, PastState>,
         is_selected: KeyFilter<'_>,
     ) -> Result<State, UndoError> {
+        self.backups.accepted_gaps(&mut partitions).await?;
         let reached = self.backups.reached(&partitions, self.late_after(), is_selected).await?;
         Ok(State { point, reached_micros: reached.unwrap_or(point.at_micros), partitions })
     }

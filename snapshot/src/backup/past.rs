@@ -78,7 +78,7 @@ impl Backups {
         let mut all = all.buffer_unordered(4 * AT_ONCE);
         while let Some((p, found)) = all.next().await {
             match found.map_err(BackupError::of(p))? {
-                Some(StateAt::Reached(state)) => drop(states.insert(p, state)),
+                Some(StateAt::Reached(state)) => drop(states.insert(p, *state)),
                 Some(StateAt::TooEarly { earliest_micros }) => {
                     earliest = earliest.max(Some(earliest_micros));
                 }

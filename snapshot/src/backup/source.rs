@@ -106,28 +106,52 @@ impl Backups {
         stream::iter(steps).map(check).buffer_unordered(AT_ONCE).try_collect().await
     }
 
-    /// The gaps in the log of these states, if their loss is accepted.
-    pub(super) async fn accepted_gaps(
+    /// The gaps in the log of these states, if their loss is accepted. The states then end before them. Otherwise damaged
+    /// records show only when they are read.
+    ///
+    /// # Errors
+    /// [`BackupError::Gaps`] for a known gap that is not accepted, and errors of the store.
+    pub async fn accepted_gaps(
         &self,
         states: &mut BTreeMap<PartitionId, PastState>,
     ) -> Result<BTreeMap<PartitionId, String>, BackupError> {
-        if !self.accepts_loss {
-            return refuse_gaps(states).map(|()| BTreeMap::new());
-        }
-        for (p, state) in states.iter_mut() {
-            for at in 0..state.places.len() {
-                match self.snapshots.shared.rows_at(&state.places[at]).await {
-                    Ok(_) => {}
-                    Err(SnapshotError::Corrupt(what)) => {
-                        state.places.truncate(at);
-                        state.gap = Some(what);
-                        break;
-                    }
-                    Err(error) => return Err(BackupError::of(*p)(error)),
-                }
-            }
+        match self.accepts_loss {
+            true => self.end_at_damage(states).await?,
+            false => refuse_gaps(states)?,
         }
         Ok(gaps_of(states))
+    }
+
+    /// Reads all records that these states have in the log, for a caller that must not fail halfway.
+    ///
+    /// # Errors
+    /// [`BackupError::Gaps`] for missing or damaged ones, and errors of the store.
+    pub async fn verify_log(
+        &self,
+        states: &mut BTreeMap<PartitionId, PastState>,
+    ) -> Result<(), BackupError> {
+        self.end_at_damage(states).await?;
+        refuse_gaps(states)
+    }
+
+    /// Ends each state before its first damaged section.
+    async fn end_at_damage(
+        &self,
+        states: &mut BTreeMap<PartitionId, PastState>,
+    ) -> Result<(), BackupError> {
+        for (p, state) in states {
+            let read = |place| async move { self.snapshots.shared.rows_at(&place).await.map(drop) };
+            let mut all =
+                stream::iter(state.places.clone()).map(read).buffered(AT_ONCE).enumerate();
+            while let Some((at, outcome)) = all.next().await {
+                if let Err(SnapshotError::Corrupt(what)) = outcome {
+                    state.end_at_damage(at, what);
+                    break;
+                }
+                outcome.map_err(BackupError::of(*p))?;
+            }
+        }
+        Ok(())
     }
 }
 

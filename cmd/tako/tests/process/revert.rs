@@ -1,6 +1,7 @@
 //! Keys, segments and a whole cluster go back to a point in time.
 
 mod exact;
+mod losses;
 mod segments;
 
 use std::{

@@ -29,7 +29,7 @@ impl PointInTime {
 
 /// The result of a search for a state.
 pub(crate) enum StateAt {
-    Reached(PastState),
+    Reached(Box<PastState>),
     /// The history of the partition does not reach back to the time.
     TooEarly {
         earliest_micros: u64,
@@ -41,6 +41,8 @@ pub(crate) enum StateAt {
 pub struct PastState {
     /// The step to begin with; `None` for an empty partition.
     pub(crate) base: Option<(Checkpoint, StepNumber)>,
+    /// That step as the history has it; `None` in a backup.
+    pub(crate) first_step: Option<Box<Replaced>>,
     /// The records on top of it, oldest first.
     pub(crate) places: Vec<SectionPlace>,
     /// The damage of the log before which these records end.
@@ -63,6 +65,22 @@ pub struct PastState {
     pub newest_step: StepNumber,
     /// The time of the newest step, or of the last section that was found.
     pub newest_micros: u64,
+}
+
+impl PastState {
+    /// Keeps only the first `count` places, because the next one has this damage.
+    pub(crate) fn end_at_damage(&mut self, count: usize, damage: String) {
+        self.places.truncate(count);
+        self.gap = Some(damage);
+        // Later records may depend on the lost ones.
+        self.later.clear();
+        self.is_damaged_later = true;
+        // A step in between may have left writes out, so only a flush or the first step gives a safe time.
+        let flush = self.places.last().filter(|place| place.is_of_flush());
+        let first_micros = self.first_step.as_ref().map_or(0, |step| step.since_micros);
+        self.stored_micros = flush.map_or(first_micros, time_of);
+        self.last_step = self.first_step.clone().filter(|_| flush.is_none());
+    }
 }
 
 /// The records of a flush or step after the time of a state.
@@ -107,6 +125,8 @@ struct WalkBack {
     later: Vec<SectionPlace>,
     /// The time of the first of these steps that began a timeline.
     loss_micros: Option<u64>,
+    /// True if the store had lost all steps before that one. Then it has the writes of no time.
+    has_lost_all: bool,
     /// The earliest time that the steps so far can give.
     earliest_micros: u64,
     existed_micros: Option<u64>,
@@ -136,7 +156,7 @@ impl Shared {
             return Ok(StateAt::TooEarly { earliest_micros: walk.earliest_micros });
         };
         let sections = self.split_sections(p, &last.meta, point.at_micros).await?;
-        Ok(StateAt::Reached(walk.into_state(&last, sections)))
+        Ok(StateAt::Reached(Box::new(walk.into_state(&last, sections))))
     }
 
     /// The time of the last flush or step of a state that has left no write out. If the writer of a later step knew of a
@@ -222,6 +242,7 @@ impl WalkBack {
             places: Vec::new(),
             later: Vec::new(),
             loss_micros: None,
+            has_lost_all: false,
             existed_micros: None,
         }
     }
@@ -258,6 +279,7 @@ impl WalkBack {
         let before = Replaced::decode(entry.note.clone()).ok_or_else(|| damaged(path))?;
         if self.last.is_none() && timeline(before.meta.step) < timeline(self.step.meta.step) {
             self.loss_micros = Some(self.step.since_micros);
+            self.has_lost_all = before.meta.step.0 == 0;
         }
         self.step = before;
         self.is_at_newest = false;
@@ -278,10 +300,14 @@ impl WalkBack {
         if gap.is_some() {
             self.later.clear();
         }
-        let since_micros = last.since_micros.max(self.existed_micros.unwrap_or_default());
+        let since_micros = match self.has_lost_all {
+            true => 0,
+            false => last.since_micros.max(self.existed_micros.unwrap_or_default()),
+        };
         let stored_micros = within.last().map_or(since_micros, time_of);
         PastState {
             base: self.step.checkpoint.map(|checkpoint| (checkpoint, self.step.meta.step)),
+            first_step: Some(Box::new(self.step)),
             last_step: within.is_empty().then(|| Box::new(last.clone())),
             places: self.places.into_iter().rev().chain(within).collect(),
             gap,

@@ -4,7 +4,6 @@ use std::{
     fs,
     io::{self, BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
-    process::Command,
     thread,
     time::{Duration, Instant},
 };
@@ -14,7 +13,7 @@ use tako_segments::format_time;
 use super::{command, counts, now, report, revert, stored};
 use crate::support::{Cluster, free_port, http, http_with, json, must_get, must_put, wait_for};
 
-fn one_node(interval: &str, more: &str) -> Cluster {
+pub(super) fn one_node(interval: &str, more: &str) -> Cluster {
     let mut cluster = Cluster::new(1);
     cluster.more = format!("history: 1d\n{more}");
     cluster.configure(interval, 1);
@@ -269,48 +268,5 @@ fn values_return_with_exactly_their_expiry_and_flags() {
             http_with("PUT", cluster.proxy, "/values/a", wrong, b"").expect("an answer").0,
             400
         );
-    }
-}
-
-#[test]
-fn writes_that_were_given_up_leave_a_gap() {
-    let mut cluster = one_node("1s", "");
-    cluster.start();
-    let port = cluster.proxy;
-    must_put(port, "key", "first");
-    let before = stored(&cluster);
-    must_put(port, "key", "kept");
-    assert!(cluster.stop().success());
-    let (store, copy) = (cluster.var().join("store"), cluster.var().join("copy"));
-    assert!(Command::new("cp").arg("-a").args([&store, &copy]).status().expect("cp").success());
-
-    cluster.start();
-    let lost_from = format_time(now().parse().expect("a time"));
-    must_put(port, "key", "lost");
-    // A time is refused only from 7 s after the start of a gap.
-    thread::sleep(Duration::from_secs(7));
-    let within = stored(&cluster);
-    assert!(cluster.stop().success());
-    fs::remove_dir_all(&store).expect("removed");
-    fs::rename(&copy, &store).expect("renamed");
-    cluster.arguments = vec!["--accept-loss".to_owned()];
-    cluster.start();
-    assert_eq!(must_get(port, "key").as_deref(), Some("kept"));
-
-    let must_be_gap = || {
-        let args = ["--at", &within, "--prefix", "key", "--dry-run"];
-        let refused = command(&cluster, &args).output().expect("it runs");
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("has a gap"), "{refused:?}");
-        let accepted = report(&cluster, &[&args[..], &["--accept-gap"]].concat());
-        assert!(accepted["reached"].as_str().expect("a time") < lost_from.as_str(), "{accepted}");
-    };
-    must_be_gap();
-    // Later records of the partition do not hide the gap.
-    must_put(port, "key", "new");
-    let after = stored(&cluster);
-    must_be_gap();
-    for (at, value) in [(before, "first"), (after, "new")] {
-        revert(&cluster, &["--at", &at, "--prefix", "key"]);
-        assert_eq!(must_get(port, "key").as_deref(), Some(value));
     }
 }

@@ -1,0 +1,118 @@
+//! Reverts and restores do not claim writes that the object store has lost.
+
+use std::{fs, process::Command, thread, time::Duration};
+
+use serde_json::Value;
+use tako_segments::format_time;
+
+use super::{command, exact::one_node, now, report, revert, store, stored};
+use crate::support::{Cluster, http, must_get, must_put, tako};
+
+fn must_refuse(cluster: &Cluster, args: &[&str], code: i32, cause: &str) {
+    let done = command(cluster, args).output().expect("it runs");
+    assert_eq!(done.status.code(), Some(code), "{done:?}");
+    assert!(String::from_utf8_lossy(&done.stderr).contains(cause), "{done:?}");
+}
+
+#[test]
+fn writes_that_were_given_up_leave_a_gap() {
+    let mut cluster = one_node("1s", "");
+    cluster.start();
+    let port = cluster.proxy;
+    must_put(port, "key", "first");
+    let before = stored(&cluster);
+    must_put(port, "key", "kept");
+    assert!(cluster.stop().success());
+    let (store, copy) = (cluster.var().join("store"), cluster.var().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&store, &copy]).status().expect("cp").success());
+
+    cluster.start();
+    let lost_from = format_time(now().parse().expect("a time"));
+    must_put(port, "key", "lost");
+    // A time is refused only from 7 s after the start of a gap.
+    thread::sleep(Duration::from_secs(7));
+    let within = stored(&cluster);
+    assert!(cluster.stop().success());
+    fs::remove_dir_all(&store).expect("removed");
+    fs::rename(&copy, &store).expect("renamed");
+    cluster.arguments = vec!["--accept-loss".to_owned()];
+    cluster.start();
+    assert_eq!(must_get(port, "key").as_deref(), Some("kept"));
+
+    let must_be_gap = || {
+        let args = ["--at", &within, "--prefix", "key", "--dry-run"];
+        must_refuse(&cluster, &args, 3, "has a gap");
+        let accepted = report(&cluster, &[&args[..], &["--accept-gap"]].concat());
+        assert!(accepted["reached"].as_str().expect("a time") < lost_from.as_str(), "{accepted}");
+    };
+    must_be_gap();
+    // Later records of the partition do not hide the gap.
+    must_put(port, "key", "new");
+    let after = stored(&cluster);
+    must_be_gap();
+    for (at, value) in [(before, "first"), (after, "new")] {
+        revert(&cluster, &["--at", &at, "--prefix", "key"]);
+        assert_eq!(must_get(port, "key").as_deref(), Some(value));
+    }
+}
+
+#[test]
+fn a_lost_partition_does_not_count_as_empty_in_the_past() {
+    let mut cluster = one_node("1s", "");
+    cluster.start();
+    // Each partition gets some of them.
+    (0..200).for_each(|key| must_put(cluster.proxy, &key.to_string(), "lost"));
+    let before = stored(&cluster);
+    assert!(cluster.stop().success());
+    let all = fs::read_dir(cluster.var().join("store/partitions")).expect("a folder");
+    fs::remove_dir_all(all.flatten().map(|it| it.path()).min().expect("one")).expect("removed");
+    cluster.arguments = vec!["--accept-loss".to_owned()];
+    cluster.start();
+    must_put(cluster.proxy, "key", "new");
+    let after = stored(&cluster);
+    must_refuse(&cluster, &["--at", &before, "--all"], 3, "lost all of a partition");
+    assert_eq!(revert(&cluster, &["--at", &after, "--all"])["deleted"], 0);
+}
+
+/// Changes a byte of this value in the flushes of the log. Returns false if none has it.
+fn damage_in_log(cluster: &Cluster, value: &str) -> bool {
+    let writers = fs::read_dir(cluster.var().join("store/log")).expect("a folder").flatten();
+    let folders = writers.filter_map(|it| fs::read_dir(it.path().join("flushes")).ok());
+    folders.flatten().flatten().any(|flush| {
+        let mut bytes = fs::read(flush.path()).unwrap_or_default();
+        let found = bytes.windows(value.len()).position(|it| it == value.as_bytes());
+        found.is_some_and(|at| {
+            bytes[at] ^= 1;
+            fs::write(flush.path(), bytes).is_ok()
+        })
+    })
+}
+
+#[test]
+fn damage_in_the_log_stops_a_revert_before_any_change_and_limits_a_restore() {
+    let mut cluster = one_node("1s", "");
+    cluster.start();
+    let port = cluster.proxy;
+    must_put(port, "key", "in the first step");
+    stored(&cluster);
+    let lost_from = format_time(now().parse().expect("a time"));
+    must_put(port, "key", "only in a flush");
+    let then = stored(&cluster);
+    assert!(cluster.stop().success());
+    assert!(damage_in_log(&cluster, "only in a flush"));
+    cluster.start();
+
+    let status_of =
+        |sql: &str| http("POST", port, "/sql/new", sql.as_bytes()).expect("an answer").0;
+    assert_eq!(status_of("CREATE TABLE t (a)"), 200);
+    must_refuse(&cluster, &["--at", &then, "--all"], 7, "put the objects back");
+    assert_eq!(status_of("SELECT * FROM t"), 200);
+
+    let from = store(&cluster);
+    let restore =
+        ["ctl", "restore", "--store", &from, "--to", &format!("{from}-new"), "--at", &then];
+    let done = tako(&[&restore[..], &["--accept-loss", "--accept-gap", "--format=json"]].concat());
+    assert!(done.status.success(), "{done:?}");
+    let told: Value = serde_json::from_slice(&done.stdout).expect("JSON");
+    assert!(told["reached"].as_str().expect("a time") < lost_from.as_str(), "{told}");
+}
