@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from harness.errors import Failure
 from harness.workspace import Workspace, free_address, wait
 
-# Sometimes dqlite promotes its last node only after half a minute.
-ATTEMPTS = 5
+# In more than half of the runs on some machines, dqlite promotes its last node only after half a minute.
+ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
