@@ -334,6 +334,8 @@ async fn go(
     outcome.wrong.extend(wrong);
     let options = Options {
         clock_slack_micros: if clocks { 4_000_000_000 } else { 1_000_000 },
+        // A rare history needs more than the default, as that of seed 517148151 does.
+        states_max: 20_000_000,
         ..Options::default()
     };
     let history = notes.history();
