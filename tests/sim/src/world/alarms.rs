@@ -24,8 +24,6 @@ const PAGE_ROWS: usize = 10_000;
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     has_real_loss: bool,
-    /// True once a disk has gone back. If no step covers what it lost, its node cannot notice that, and still votes.
-    pub(super) has_old_disk: bool,
     /// Each with its node.
     losses: BTreeSet<String>,
     wrong: BTreeSet<String>,
@@ -35,10 +33,7 @@ impl Reports {
     /// Adds the losses that a node reports.
     pub(super) fn note(&mut self, id: &str, node: &Node) {
         for text in node.replica.engine().findings().losses() {
-            // While a second node is down, a majority may then lack a point of a history.
-            let is_real =
-                self.has_real_loss || (self.has_old_disk && text.ends_with("of its history"));
-            if self.losses.insert(format!("{id}: {text}")) && !is_real {
+            if self.losses.insert(format!("{id}: {text}")) && !self.has_real_loss {
                 self.wrong.insert(format!("a false alarm of {id}: {text}"));
             }
         }

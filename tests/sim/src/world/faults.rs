@@ -1,7 +1,7 @@
 //! Carries out the faults of a plan, and ends them.
 //!
 //! A fault is skipped and counted if it would lose more state than the cluster promises to tolerate. Not
-//! here: drawing the faults (`plan.rs`), and the rule for losses of state (`judged.rs`).
+//! here: drawing the faults (`plan.rs`), and the rules for losses of state (`judged.rs`, `disk_images.rs`).
 
 use std::{io::ErrorKind, sync::atomic::Ordering, time::Duration};
 
@@ -47,7 +47,12 @@ impl World {
                     machine.doomed = Some(machine.life);
                 }
                 let fall = move |world: &Self| {
-                    world.crash(node, disk, damage);
+                    if disk == Crash::RolledBack && !world.may_roll_back(node) {
+                        world.inner.counts.add("disk emptied instead of rolled back");
+                        world.crash(node, Crash::Empty, damage);
+                    } else {
+                        world.crash(node, disk, damage);
+                    }
                     world.later(down, move |world| world.start(node));
                 };
                 if after_changes == 0 {

@@ -272,7 +272,6 @@ impl World {
             if matches!(after, Crash::Empty | Crash::RolledBack) {
                 self.inner.coordinators.epochs().forget(&machine.id);
             }
-            self.inner.reports.lock().has_old_disk |= after == Crash::RolledBack;
             if damage {
                 machine.disk.damage(&mut machine.chance);
             }
