@@ -4,6 +4,7 @@ They change their machine's kernel settings and control groups, so they never ru
 """
 
 import json
+import os
 import re
 import shutil
 from pathlib import Path
@@ -81,11 +82,21 @@ def build_images(program: Path, folder: Path) -> list[Path]:
     return list(archives)
 
 
+def favour_pods(guest: Guest) -> None:
+    """Lets pods run before kubelet, containerd, helm and the control plane, which all share the host's cores.
+
+    A proxy gives up on a script if its node is silent for a second. In the emulator, the start of a pod takes many.
+    """
+    os.setpriority(os.PRIO_PGRP, guest.running().pid, -5)
+    guest.run("systemctl set-property --runtime system.slice CPUWeight=10")
+
+
 def start_machine(site: Site, disk: Image) -> Guest:
     workspace, api = site.workspace, site.api
     guest = Guest(workspace, disk, 1, MACHINE)
     guest.hardware = ["-m", "4096", "-smp", "2"]
     guest.power_on()
+    favour_pods(guest)
     network.ip(f"route add {PODS} via {guest.address}")
     guest.run("mkdir -p /etc/cni/net.d; echo '127.0.0.1 localhost' > /etc/hosts")
     guest.write("/etc/containerd/config.toml", CONTAINERD)
