@@ -468,7 +468,9 @@ async fn a_damaged_manifest_without_a_step_is_found_by_a_step_or_a_scrub_and_cos
         let disks = std::mem::replace(&mut cluster.disk, Arc::new(MemDisk::default()));
         start(&mut cluster, "n3", true).await.expect("it starts");
         cluster.disk = disks;
-        sleep(Duration::from_secs(3)).await;
+        sleep(5 * MINUTE).await;
+        let told = damages(&cluster, "n3");
+        assert!(told.contains("start n1, n2 with --accept-loss"), "{told}");
         for id in ["n1", "n2"] {
             start(&mut cluster, id, true).await.expect("it starts");
         }
@@ -478,6 +480,29 @@ async fn a_damaged_manifest_without_a_step_is_found_by_a_step_or_a_scrub_and_cos
         assert!(cluster.losses().concat().contains(path.as_ref()), "{:?}", cluster.losses());
         must_keep(&mut cluster, |_| Some("newer")).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn new_disks_give_a_damaged_manifest_up_when_all_replicas_have_started() {
+    let (mut cluster, _) = with_a_lagging_copy("").await;
+    let writer = cluster.node("n2").replica.engine().snapshots().writer(PartitionId(0)).await;
+    writer.expect("it adds a manifest").close().await;
+    cluster.crash_all().await;
+    damage_manifest(&cluster).await;
+    cluster.disk = Arc::new(MemDisk::default());
+    for id in ["n1", "n2"] {
+        start(&mut cluster, id, true).await.expect("it starts");
+    }
+    sleep(MINUTE).await;
+    let told = damages(&cluster, "n1");
+    assert!(told.contains("start n3 with --accept-loss"), "{told}");
+    start(&mut cluster, "n3", true).await.expect("it starts");
+    for id in THREE {
+        cluster.serves(id).await;
+        assert_eq!(damages(&cluster, id), "");
+    }
+    must_keep(&mut cluster, |_| Some("new")).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,7 +9,11 @@
 //! Invariant: the partition goes back to what the store has. Journal entries that follow the lost steps are dropped too,
 //! because they may depend on them, as the head of a database does on its parts.
 
-use std::{collections::BTreeMap, fmt::Display, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    time::Duration,
+};
 
 use futures::{StreamExt as _, stream};
 use tako_flatbuf::NodeState;
@@ -35,7 +39,7 @@ const AT_ONCE: usize = 8;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Time that a node leaves to each replica before it, because their steps would fence each other.
 const TURN: Duration = Duration::from_millis(500);
-/// Time that a new folder leaves to the others if a manifest is damaged. Only they can tell that no step is lost.
+/// Time that a new folder leaves to the other replicas once they all run; see [`Node::await_other_folders`].
 const NEW_FOLDER_TURN: Duration = Duration::from_secs(15);
 /// Partitions that a message names.
 const NAMED_MAX: usize = 8;
@@ -55,12 +59,7 @@ impl Node {
             }
             tracing::warn!("{lacks}; this node accepts the loss");
             self.await_stop_of_others(&lacks).await;
-            let cannot_tell = |(p, mismatch)| {
-                matches!(mismatch, Mismatch::Damaged { .. }) && !self.has_seen_step(p)
-            };
-            if engine.mismatches().into_iter().any(cannot_tell) {
-                sleep(NEW_FOLDER_TURN).await;
-            }
+            self.await_other_folders(&lacks).await;
             let (begun, mut all) =
                 (Instant::now(), Vec::from_iter(engine.mismatches().into_keys()));
             all.sort_by_cached_key(|p| self.turn(*p));
@@ -169,6 +168,49 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Lets a new folder wait until all other replicas have had their turn with the damaged manifests. Only an old folder
+    /// can tell that such a manifest added no step, and so keep the writes that this node would give up.
+    async fn await_other_folders(&self, lacks: &str) {
+        if self.left_to_others().is_empty() {
+            return;
+        }
+        let (engine, client) = (self.replica.engine(), self.serving.replica_client());
+        let (me, mut all_run_since) = (engine.node(), Instant::now());
+        while all_run_since.elapsed() < NEW_FOLDER_TURN {
+            sleep(AGAIN_AFTER).await;
+            for p in self.left_to_others() {
+                retried(|| engine.compare_with_store(p)).await;
+            }
+            let current = self.config.current();
+            let absent: BTreeSet<_> = self
+                .left_to_others()
+                .into_iter()
+                .flat_map(|p| &current.placement(p).holders)
+                .filter(|id| {
+                    *id != me && client.membership.with(id, PeerStatus::is_live) != Some(true)
+                })
+                .map(|id| id.as_str())
+                .collect();
+            if !absent.is_empty() {
+                all_run_since = Instant::now();
+                let others = Vec::from_iter(absent).join(", ");
+                let text = format!(
+                    "{lacks}. {me} has an empty disk, and would give up writes that other nodes may keep. So it waits \
+                     until you start {others} with --accept-loss, on an empty disk where the old one is lost"
+                );
+                engine.findings().damage(SUBJECT, text);
+            }
+        }
+        engine.findings().mended(SUBJECT);
+    }
+
+    /// The partitions with a damaged manifest, of which this folder has seen no step.
+    fn left_to_others(&self) -> Vec<PartitionId> {
+        let mut all = self.replica.engine().mismatches();
+        all.retain(|p, it| matches!(it, Mismatch::Damaged { .. }) && !self.has_seen_step(*p));
+        all.into_keys().collect()
     }
 
     /// Returns when the store has begun a later timeline of the partition, or has its steps again.
