@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use slatedb::{VersionedManifest, admin::Admin};
+use slatedb::{Checkpoint, VersionedManifest, admin::Admin};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
@@ -48,8 +48,8 @@ impl Snapshots {
         Ok(matches!(self.shared.newest_manifest(p).await?, Newest::Damaged(_)))
     }
 
-    /// The numbers of the damaged manifests among those of backups and of the history. The newest manifest lists them, so
-    /// if that is damaged, it is the only one.
+    /// The numbers of the damaged or missing manifests among those of backups and of the history. The newest manifest lists
+    /// them, so if that is damaged, it is the only one.
     ///
     /// Cost: a LIST, and a GET for each manifest.
     ///
@@ -78,15 +78,29 @@ impl Snapshots {
                 Some(Some(backup)) => NeededBy::Backup(backup.to_owned()),
                 Some(None) => NeededBy::History,
             };
-            match self.shared.manifest_of(p, &checkpoint).await {
-                Ok(_) => {}
-                Err(SnapshotError::Corrupt(_)) => {
-                    damaged.extend([(checkpoint.manifest_id, needed_by)])
-                }
+            let is_lost = match self.shared.manifest_of(p, &checkpoint).await {
+                Ok(Some(_)) => false,
+                // The checkpoint may have been deleted meanwhile, and its manifest collected.
+                Ok(None) => self.still_lists(p, &checkpoint).await?,
+                Err(SnapshotError::Corrupt(_)) => true,
                 Err(error) => return Err(error),
+            };
+            if is_lost {
+                damaged.insert(checkpoint.manifest_id, needed_by);
             }
         }
         Ok(damaged)
+    }
+
+    async fn still_lists(
+        &self,
+        p: PartitionId,
+        checkpoint: &Checkpoint,
+    ) -> Result<bool, SnapshotError> {
+        let Newest::Intact(Some(newest)) = self.shared.newest_manifest(p).await? else {
+            return Ok(false);
+        };
+        Ok(newest.checkpoints().iter().any(|it| it.id == checkpoint.id))
     }
 }
 

@@ -102,7 +102,7 @@ impl Healer {
         self.report_unrepaired(&report, is_from_start).await;
     }
 
-    /// Reports damaged manifests.
+    /// Reports damaged and missing manifests.
     async fn check_manifests(&self, p: PartitionId) -> Result<(), SnapshotError> {
         let snapshots = self.engine.snapshots();
         for (number, needed_by) in snapshots.damaged_manifests(p).await? {
@@ -117,7 +117,7 @@ impl Healer {
             };
             let path = snapshots.manifest_name(p, number);
             self.find(format!(
-                "partition {p}: the manifest {path} is damaged; put an intact copy back, or {cure}"
+                "partition {p}: the manifest {path} is damaged or missing; put an intact copy back, or {cure}"
             ));
         }
         Ok(())

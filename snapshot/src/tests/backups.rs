@@ -276,6 +276,10 @@ async fn a_damaged_manifest_is_listed_and_spoils_no_other_backup() {
         assert_eq!(verified(&backups, other).await[&P].records, 1);
         world.store.overwrite(&path, intact).await.expect("put back");
     }
+    let number = older.partitions[&P].checkpoint.manifest;
+    world.store.delete(&node.shared.manifest_path(P, number)).await.expect("deleted");
+    let missing = [(number, crate::NeededBy::Backup("older".into()))];
+    assert_eq!(node.damaged_manifests(P).await.expect("read"), missing.into());
 }
 
 #[tokio::test]
