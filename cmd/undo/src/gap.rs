@@ -48,8 +48,8 @@ pub(crate) fn refusal(at_micros: u64, start_micros: u64, offered_micros: Option<
     format!(
         "the store has no state of {at} that is known to be complete: the history has a gap from {start} on, as after \
          an outage, a move, the replacement of a node or an accepted loss. {offer}. Or keep your time and add \
-         --accept-gap: the result has every write up to the gap, but keys that were written in the gap may get older \
-         values or be missing"
+         --accept-gap: the result has every write up to the gap, but keys and databases that were written in the gap \
+         may get older contents or be missing"
     )
 }
 

@@ -175,8 +175,11 @@ impl History<'_> {
     }
 
     fn is_refused(&self, state: &State) -> bool {
-        let gap = Duration::from_micros(state.point.at_micros - state.reached_micros);
-        self.late_after() < gap && !self.accepts_gap
+        self.is_too_far(state.point.at_micros, state.reached_micros)
+    }
+
+    fn is_too_far(&self, at_micros: u64, reached_micros: u64) -> bool {
+        self.late_after() < Duration::from_micros(at_micros - reached_micros) && !self.accepts_gap
     }
 
     /// Finds the time that these states reach.
@@ -210,13 +213,52 @@ impl History<'_> {
         let (point, start_micros) = (state.point, state.reached_micros);
         let gap_at =
             move |at_micros: u64| self.gap_at(PointInTime { at_micros, ..point }, is_selected);
+        Err(self.refusal(point.at_micros, start_micros, gap_at).await)
+    }
+
+    /// The error for a time in a gap. It offers a time for which `gap_at` finds none.
+    async fn refusal<F: Future<Output = Result<Option<u64>, UndoError>>>(
+        &self,
+        at_micros: u64,
+        start_micros: u64,
+        gap_at: impl Fn(u64) -> F,
+    ) -> UndoError {
         let late_micros = self.late_after().as_micros() as u64;
         // The search fails if it leaves the window. The gap is still the reason to report.
         let offered = Box::pin(gap::time_before_gaps(start_micros, late_micros, gap_at)).await.ok();
-        Err(UndoError::new(
-            ErrorKind::NotFound,
-            gap::refusal(point.at_micros, start_micros, offered),
-        ))
+        UndoError::new(ErrorKind::NotFound, gap::refusal(at_micros, start_micros, offered))
+    }
+
+    /// The time up to which accepted losses have left all commits in the own history of one segment, or else of all. That
+    /// is `at_micros`, unless the cluster's history shows a loss around it.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotFound`] if the time is far into a lost period.
+    pub async fn reached_despite_losses(
+        &self,
+        only: Option<&[u8]>,
+        at_micros: u64,
+        now_micros: u64,
+    ) -> Result<u64, UndoError> {
+        if self.window().is_none() {
+            return Ok(at_micros);
+        }
+        let point = self.point(at_micros, now_micros)?;
+        let p = only
+            .map(head_of)
+            .transpose()?
+            .map(|head| head.partition(self.backups.partitions_log2()));
+        let reached_at = move |at_micros| {
+            self.backups.reached_despite_losses(p, PointInTime { at_micros, ..point })
+        };
+        let reached_micros = reached_at(at_micros).await?;
+        if !self.is_too_far(at_micros, reached_micros) {
+            return Ok(reached_micros);
+        }
+        let gap_at = move |at_micros| async move {
+            Ok(Some(reached_at(at_micros).await?).filter(|it| self.is_too_far(at_micros, *it)))
+        };
+        Err(self.refusal(at_micros, reached_micros, gap_at).await)
     }
 
     /// The file of a segment at a time, and the time up to which it has all commits.
@@ -230,8 +272,7 @@ impl History<'_> {
         now_micros: u64,
     ) -> Result<(SqliteFile, u64), UndoError> {
         let name = id.as_str().as_bytes();
-        let head = StoredKey::new(NAMESPACE_SEGMENTS, name);
-        let head = head.map_err(|error| UndoError::new(ErrorKind::Invalid, error.to_string()))?;
+        let head = head_of(name)?;
         let state =
             self.state(at_micros, now_micros, &|key| key == head.as_bytes().as_ref()).await?;
         let p = head.partition(self.backups.partitions_log2());
@@ -251,4 +292,9 @@ impl History<'_> {
         records.close().await;
         Ok((file?, state.reached_micros))
     }
+}
+
+fn head_of(id: &[u8]) -> Result<StoredKey, UndoError> {
+    StoredKey::new(NAMESPACE_SEGMENTS, id)
+        .map_err(|error| UndoError::new(ErrorKind::Invalid, error.to_string()))
 }

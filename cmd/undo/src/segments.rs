@@ -243,7 +243,11 @@ impl Planned {
 }
 
 /// The fates of the selected segments.
-pub(crate) struct Plan(Vec<Planned>);
+pub(crate) struct Plan {
+    all: Vec<Planned>,
+    /// No accepted loss has taken a commit up to this time. Segments that it took altogether are in no listing.
+    reached_micros: u64,
+}
 
 impl Plan {
     pub(crate) async fn make(
@@ -268,6 +272,11 @@ impl Plan {
         if !selection.is_one {
             check_traces(revert.server, &selection.bytes, start.at_micros).await?;
         }
+        let only = selection.is_one.then_some(selection.bytes.as_slice());
+        let reached_micros = revert
+            .history
+            .reached_despite_losses(only, start.at_micros, clock.now_micros())
+            .await?;
         let mut listed = BTreeMap::new();
         for (options, exists) in [("", true), ("&deleted", false)] {
             for (id, version) in revert.server.list("segments", options, selection).await? {
@@ -276,7 +285,7 @@ impl Plan {
             }
         }
         let planned = stream::iter(listed.into_values()).map(|one| one.plan(revert.server, start));
-        Ok(Self(planned.buffered(READS_AT_ONCE).try_collect().await?))
+        Ok(Self { all: planned.buffered(READS_AT_ONCE).try_collect().await?, reached_micros })
     }
 
     pub(crate) async fn carry_out(
@@ -285,7 +294,8 @@ impl Plan {
         start: Start,
         report: &mut Report,
     ) -> Result<(), UndoError> {
-        let changes = stream::iter(self.0).map(|mut planned| async move {
+        report.reached_micros = report.reached_micros.min(self.reached_micros);
+        let changes = stream::iter(self.all).map(|mut planned| async move {
             let replaced = match revert.order.is_dry_run {
                 true => None,
                 false => planned.carry_out(revert.server, start).await?,

@@ -23,6 +23,7 @@ mod document;
 mod error;
 mod files;
 mod logged;
+mod losses;
 mod name;
 mod past;
 mod ranges;

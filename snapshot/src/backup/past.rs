@@ -55,6 +55,21 @@ impl Backups {
         point: PointInTime,
         observe: Observer<'_>,
     ) -> Result<BTreeMap<PartitionId, PastState>, BackupError> {
+        let states = self.states_of_each(newest, point, observe).await?;
+        // Before its start, a cluster has no state, not an empty one.
+        let start = states.values().filter_map(|state| state.existed_micros).min();
+        start
+            .filter(|start| point.at_micros < *start)
+            .map_or(Ok(states), |earliest_micros| Err(BackupError::TooEarly { earliest_micros }))
+    }
+
+    /// [`Self::states_from`] for partitions that need not be all, and so cannot tell when the cluster began.
+    pub(super) async fn states_of_each(
+        &self,
+        newest: Vec<(PartitionId, Option<HeldStep>)>,
+        point: PointInTime,
+        observe: Observer<'_>,
+    ) -> Result<BTreeMap<PartitionId, PastState>, BackupError> {
         let (of, mut done, mut states, mut earliest) = (newest.len(), 0, BTreeMap::new(), None);
         let find = |p: PartitionId, held: Option<HeldStep>| async move {
             let reader = match held {
@@ -87,10 +102,7 @@ impl Backups {
             done += 1;
             observe(Progress { doing: "searching", done, of });
         }
-        // Before its start, a cluster has no state, not an empty one.
-        let start = states.values().filter_map(|state: &PastState| state.existed_micros).min();
         earliest
-            .or(start.filter(|start| point.at_micros < *start))
             .map_or(Ok(states), |earliest_micros| Err(BackupError::TooEarly { earliest_micros }))
     }
 

@@ -112,6 +112,17 @@ impl RestoreArgs {
     fn accepts(&self) -> Accepts {
         Accepts { gap: self.accept_gap, loss: self.accept_loss }
     }
+
+    /// Adds the ways out to a report of damage that names none.
+    fn with_cure(&self, error: Failure) -> Failure {
+        let knows_cure = self.accept_loss || error.to_string().contains("--accept-loss");
+        if error.kind() != ErrorKind::Corrupt || knows_cure {
+            return error;
+        }
+        let cure = "put intact objects back. Without them, give --accept-loss if the damage is in the log, or else \
+                    restore a --backup that does not need them";
+        Failure::new(error.kind(), format!("{error}; {cure}"))
+    }
 }
 
 fn power_of_two(text: &str) -> Result<u32, String> {
@@ -132,13 +143,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
             let at = parse_time(at, now)?;
             let state = async |history: &History<'_>| history.state(at, now, &|_| true).await;
             let found = source.with_history(&args.source.tls, args.accepts(), state).await;
-            Some(found.map_err(|error| match error.kind() {
-                ErrorKind::Corrupt if !args.accept_loss => Failure::new(
-                    error.kind(),
-                    format!("{error}; if objects of the log are missing, put them back, or give --accept-loss. After other damage, restore a --backup"),
-                ),
-                _ => error,
-            })?)
+            Some(found.map_err(|error| args.with_cure(error))?)
         }
         None => None,
     };
@@ -202,7 +207,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<ExitCode, Failure> {
                  that was made while they were missing never has these writes"
             ),
         ),
-        error => error.into(),
+        error => args.with_cure(error.into()),
     })?;
     if !restored.gaps.is_empty() {
         eprintln!(

@@ -14,21 +14,33 @@ fn must_refuse(cluster: &Cluster, args: &[&str], code: i32, cause: &str) {
     assert!(String::from_utf8_lossy(&done.stderr).contains(cause), "{done:?}");
 }
 
-#[test]
-fn writes_that_were_given_up_leave_a_gap() {
+/// Times around an accepted loss.
+struct Loss {
+    /// The content is `first`.
+    before: String,
+    /// Just before the lost write, in the form that commands print.
+    lost_from: String,
+    /// The content is `lost`.
+    within: String,
+}
+
+/// Writes `first`, `kept` and `lost` to a port. Then the store loses the last one, and the cluster accepts that.
+fn after_a_loss(write: impl Fn(u16, &str)) -> (Cluster, Loss) {
     let mut cluster = one_node("1s", "");
     cluster.start();
     let port = cluster.proxy;
-    must_put(port, "key", "first");
+    write(port, "first");
     let before = stored(&cluster);
-    must_put(port, "key", "kept");
+    // The history of a database keeps one commit of each second.
+    thread::sleep(Duration::from_secs(1));
+    write(port, "kept");
     assert!(cluster.stop().success());
     let (store, copy) = (cluster.var().join("store"), cluster.var().join("copy"));
     assert!(Command::new("cp").arg("-a").args([&store, &copy]).status().expect("cp").success());
 
     cluster.start();
     let lost_from = format_time(now().parse().expect("a time"));
-    must_put(port, "key", "lost");
+    write(port, "lost");
     // A time is refused only from 7 s after the start of a gap.
     thread::sleep(Duration::from_secs(7));
     let within = stored(&cluster);
@@ -37,6 +49,14 @@ fn writes_that_were_given_up_leave_a_gap() {
     fs::rename(&copy, &store).expect("renamed");
     cluster.arguments = vec!["--accept-loss".to_owned()];
     cluster.start();
+    (cluster, Loss { before, lost_from, within })
+}
+
+#[test]
+fn writes_that_were_given_up_leave_a_gap() {
+    let (cluster, Loss { before, lost_from, within }) =
+        after_a_loss(|port, value| must_put(port, "key", value));
+    let port = cluster.proxy;
     assert_eq!(must_get(port, "key").as_deref(), Some("kept"));
 
     let must_be_gap = || {
@@ -53,6 +73,46 @@ fn writes_that_were_given_up_leave_a_gap() {
     for (at, value) in [(before, "first"), (after, "new")] {
         revert(&cluster, &["--at", &at, "--prefix", "key"]);
         assert_eq!(must_get(port, "key").as_deref(), Some(value));
+    }
+}
+
+#[test]
+fn commits_that_were_given_up_leave_a_gap_in_the_history_of_a_database() {
+    let sql = |port, text: &str| {
+        let (status, body) = http("POST", port, "/sql/shop", text.as_bytes()).expect("an answer");
+        assert_eq!(status, 200);
+        String::from_utf8_lossy(body.as_ref()).into_owned()
+    };
+    let write = |port, value: &str| {
+        sql(port, &format!("DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT '{value}' AS a"));
+    };
+    let (cluster, Loss { before, lost_from, within }) = after_a_loss(write);
+    let must_have =
+        |value| assert!(sql(cluster.proxy, "SELECT a FROM t").contains(value), "{value}");
+    let (store, coordinator) = (store(&cluster), format!("127.0.0.1:{}", cluster.coordinator));
+    for (action, selection) in
+        [("revert", "--database=shop"), ("revert", "--databases=s"), ("restore", "--database=shop")]
+    {
+        let go_to = |at: &[&str]| {
+            let first = ["ctl", action, selection, "--store", &store, "-c", &coordinator];
+            tako(&[&first[..], &["--format=json", "--at"], at].concat())
+        };
+        write(cluster.proxy, "new");
+        let after = stored(&cluster);
+        let refused = go_to(&[&within]);
+        assert_eq!(refused.status.code(), Some(3), "{action} {selection}: {refused:?}");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("has a gap"), "{refused:?}");
+        must_have("new");
+
+        let accepted = go_to(&[&within, "--accept-gap"]);
+        let told: Value = serde_json::from_slice(&accepted.stdout).expect("JSON");
+        assert!(told["reached"].as_str().expect("a time") < lost_from.as_str(), "{told}");
+        must_have("kept");
+        for (at, value) in [(&after, "new"), (&before, "first")] {
+            let done = go_to(&[at]);
+            assert!(done.status.success(), "{done:?}");
+            must_have(value);
+        }
     }
 }
 
@@ -111,6 +171,13 @@ fn damage_in_the_log_stops_a_revert_before_any_change_and_limits_a_restore() {
     let from = store(&cluster);
     let restore =
         ["ctl", "restore", "--store", &from, "--to", &format!("{from}-new"), "--at", &then];
+    let refused = tako(&restore);
+    assert_eq!(refused.status.code(), Some(7), "{refused:?}");
+    assert_eq!(
+        String::from_utf8_lossy(&refused.stderr).matches("--accept-loss").count(),
+        1,
+        "{refused:?}"
+    );
     let done = tako(&[&restore[..], &["--accept-loss", "--accept-gap", "--format=json"]].concat());
     assert!(done.status.success(), "{done:?}");
     let told: Value = serde_json::from_slice(&done.stdout).expect("JSON");

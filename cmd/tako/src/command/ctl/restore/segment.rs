@@ -169,8 +169,13 @@ impl Work<'_> {
         };
         let reached = match point_of(&self.server.servers().await?, self.id.as_str(), at).await? {
             Some(reached) => {
+                let id = Some(self.id.as_str().as_bytes());
+                let check =
+                    async |history: &History<'_>| history.reached_despite_losses(id, at, now).await;
+                let kept =
+                    source.with_history(&self.args.source.tls, self.args.accepts(), check).await?;
                 self.restore_own_past(&at.to_string()).await?;
-                reached
+                reached.min(kept)
             }
             None => {
                 let read =
