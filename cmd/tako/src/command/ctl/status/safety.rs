@@ -9,7 +9,8 @@ use tako_types::{NodeId, config::Published};
 const LOSSES_SHOWN: usize = 10;
 
 /// The worst of what the nodes report, in the shape of `safety` in `/cluster`; `null` if none reports it.
-/// It adds `unstored_known`, which is false if `unstored_seconds` may miss writes.
+/// It adds `unstored_known`, which is false if `unstored_seconds` may miss writes, and `history_known`, which is false
+/// while no node has read how far the histories reach.
 pub(super) fn combined(document: &Published, nodes: &[Value]) -> Value {
     let reports: Vec<&Value> =
         nodes.iter().map(|node| &node["safety"]).filter(|it| it.is_object()).collect();
@@ -28,6 +29,7 @@ pub(super) fn combined(document: &Published, nodes: &[Value]) -> Value {
         "unstored_known": sees_all_writes(document, nodes),
         "values_since": latest("values_since"),
         "databases_since": latest("databases_since"),
+        "history_known": nodes.iter().any(|it| it["safety"].is_object() && it["state"] != "starting"),
         "feed": first["feed"],
         "log": first["log"],
         "damage": listed("damage"),
@@ -79,6 +81,7 @@ pub(super) fn lines(safety: &Value, told: &[String]) -> Vec<String> {
     });
     let reach = |field: &str, setting: &str| match safety[field].as_str() {
         Some(time) => format!("back to {time}"),
+        None if safety["history_known"] == false => "unknown".to_owned(),
         None => format!("none (`{setting}` is off)"),
     };
     let state = |field: &str| if safety[field] == true { "on" } else { "off" };
@@ -111,6 +114,13 @@ mod tests {
         for age in [0.0, 2.0] {
             assert!(line("recovering", age).starts_with("object store: unknown"));
         }
+    }
+
+    #[test]
+    fn a_node_that_is_still_starting_does_not_show_that_the_history_is_off() {
+        let nodes = [json!({"id": "n1", "state": "starting", "safety": {"unstored_seconds": 0.0}})];
+        let lines = lines(&combined(&document(None), &nodes), &[]);
+        assert!(lines[1].starts_with("history: values unknown, databases unknown;"), "{lines:?}");
     }
 
     #[test]
