@@ -292,7 +292,8 @@ impl Node {
         .await;
         given_up.iter().for_each(|p| engine.drop_given_up(*p, upto));
         engine.findings().loss(format!(
-            "the object store had lost snapshots of {}, and --accept-loss gave up all writes to them that it lacked; {kept}",
+            "the object store had lost snapshots of {}, and --accept-loss gave up all writes to them that it lacked; \
+             verify the backups, which may have needed them; {kept}",
             named(given_up)
         ));
     }
