@@ -48,7 +48,7 @@ impl From<SegmentError> for UndoError {
             SegmentError::NotFound => {
                 return Self::new(
                     ErrorKind::NotFound,
-                    "there was no database of this id at that time",
+                    "the store's state of that time has no database of this id",
                 );
             }
             SegmentError::Invalid(_) => ErrorKind::Invalid,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tako_coordinator::{Nodes, newest_steps, step_all};
 use tako_segments::{Moment, SegmentError, SegmentId, SqliteFile, format_time, parse_moment};
 use tako_snapshot::{
-    backup::{Backups, KeyFilter, Observer, PastState, PointInTime, Progress},
+    backup::{Backups, KeyFilter, LossCheck, Observer, PastState, PointInTime, Progress},
     late_after,
 };
 use tako_types::{
@@ -229,36 +229,32 @@ impl History<'_> {
         UndoError::new(ErrorKind::NotFound, gap::refusal(at_micros, start_micros, offered))
     }
 
-    /// The time up to which accepted losses have left all commits in the own history of one segment, or else of all. That
-    /// is `at_micros`, unless the cluster's history shows a loss around it.
+    /// Looks for an accepted loss around a time, which the own history of a segment cannot show. `only` is the id of one
+    /// segment, or `None` for all.
     ///
     /// # Errors
     /// [`ErrorKind::NotFound`] if the time is far into a lost period.
-    pub async fn reached_despite_losses(
+    pub async fn check_losses(
         &self,
         only: Option<&[u8]>,
         at_micros: u64,
         now_micros: u64,
-    ) -> Result<u64, UndoError> {
-        if self.window().is_none() {
-            return Ok(at_micros);
-        }
-        let point = self.point(at_micros, now_micros)?;
-        let p = only
-            .map(head_of)
-            .transpose()?
-            .map(|head| head.partition(self.backups.partitions_log2()));
-        let reached_at = move |at_micros| {
-            self.backups.reached_despite_losses(p, PointInTime { at_micros, ..point })
-        };
-        let reached_micros = reached_at(at_micros).await?;
-        if !self.is_too_far(at_micros, reached_micros) {
-            return Ok(reached_micros);
+    ) -> Result<LossCheck, UndoError> {
+        // Without a history, only the newest steps are kept.
+        let kept_micros = self.point(at_micros, now_micros).map_or(now_micros, |it| it.kept_micros);
+        let head = only.map(head_of).transpose()?;
+        let p = head.map(|head| head.partition(self.backups.partitions_log2()));
+        let check_at =
+            move |at_micros| self.backups.check_losses(p, PointInTime { at_micros, kept_micros });
+        let check = check_at(at_micros).await?;
+        if !self.is_too_far(at_micros, check.reached_micros) {
+            return Ok(check);
         }
         let gap_at = move |at_micros| async move {
-            Ok(Some(reached_at(at_micros).await?).filter(|it| self.is_too_far(at_micros, *it)))
+            let reached_micros = check_at(at_micros).await?.reached_micros;
+            Ok(self.is_too_far(at_micros, reached_micros).then_some(reached_micros))
         };
-        Err(self.refusal(at_micros, reached_micros, gap_at).await)
+        Err(self.refusal(at_micros, check.reached_micros, gap_at).await)
     }
 
     /// The file of a segment at a time, and the time up to which it has all commits.

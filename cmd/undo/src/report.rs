@@ -29,6 +29,8 @@ pub enum Event<'a> {
     BeginsLater(u64),
     /// The store lacks some present values, and the revert waits for them.
     Waits,
+    /// The history cannot tell if the time is in a period whose commits were given up.
+    LossUnknown,
     /// The changes begin. A revert to this time undoes them.
     Changes(u64),
     /// A dry run has found a key to change.

@@ -148,6 +148,14 @@ async fn check_traces(server: &dyn Server, prefix: &[u8], at_micros: u64) -> Res
     Err(UndoError::new(ErrorKind::NotFound, text))
 }
 
+fn too_early(earliest_micros: u64) -> UndoError {
+    let earliest = format_time(earliest_micros);
+    UndoError::new(
+        ErrorKind::NotFound,
+        format!("the history of databases reaches back only to {earliest}"),
+    )
+}
+
 /// The fate of one segment.
 enum Fate {
     Unchanged,
@@ -264,19 +272,19 @@ impl Plan {
         };
         // Segments that were deleted before this time are in no listing.
         let earliest = clock.now_micros().saturating_sub(window.as_micros() as u64);
+        let since_micros =
+            revert.history.backups.databases_since_micros().await?.unwrap_or_default();
         if start.at_micros < earliest {
-            let text =
-                format!("the history of databases reaches back only to {}", format_time(earliest));
-            return Err(UndoError::new(ErrorKind::NotFound, text));
+            return Err(too_early(earliest.max(since_micros)));
         }
         if !selection.is_one {
             check_traces(revert.server, &selection.bytes, start.at_micros).await?;
         }
         let only = selection.is_one.then_some(selection.bytes.as_slice());
-        let reached_micros = revert
-            .history
-            .reached_despite_losses(only, start.at_micros, clock.now_micros())
-            .await?;
+        let losses = revert.history.check_losses(only, start.at_micros, clock.now_micros()).await?;
+        if !losses.is_complete {
+            (revert.tell)(Event::LossUnknown);
+        }
         let mut listed = BTreeMap::new();
         for (options, exists) in [("", true), ("&deleted", false)] {
             for (id, version) in revert.server.list("segments", options, selection).await? {
@@ -285,7 +293,15 @@ impl Plan {
             }
         }
         let planned = stream::iter(listed.into_values()).map(|one| one.plan(revert.server, start));
-        Ok(Self { all: planned.buffered(READS_AT_ONCE).try_collect().await?, reached_micros })
+        let all: Vec<Planned> = planned.buffered(READS_AT_ONCE).try_collect().await?;
+        // Before its start, a cluster has no state, not an empty one. But a restored cluster has older segments.
+        let is_new = |it: &Planned| matches!(it.fate, Fate::Takes(Action::Delete));
+        let existed =
+            |it: &Planned| matches!(it.fate, Fate::Unchanged | Fate::Takes(Action::Restore));
+        if start.at_micros < since_micros && all.iter().any(is_new) && !all.iter().any(existed) {
+            return Err(too_early(since_micros));
+        }
+        Ok(Self { all, reached_micros: losses.reached_micros })
     }
 
     pub(crate) async fn carry_out(

@@ -4,42 +4,51 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use tako_types::{ErrorKind, PartitionId};
 
 use super::{AT_ONCE, BackupError, Backups, PointInTime};
 use crate::timeline;
 
+/// What accepted losses mean for the state of a time.
+#[derive(Debug, Clone, Copy)]
+pub struct LossCheck {
+    /// No known loss has taken a write of the state up to this time.
+    pub reached_micros: u64,
+    /// False if a partition may have had a loss, and its history is too short or damaged to tell when.
+    pub is_complete: bool,
+}
+
 impl Backups {
-    /// The time up to which accepted losses have left all writes of a point's state. It examines one partition, or else all.
-    /// A partition whose history lacks the time shows no loss.
+    /// Looks for accepted losses around a time, in one partition or else in all.
     ///
     /// Cost: for a partition that never had a loss, only the opening of its newest step.
     ///
     /// # Errors
     /// [`BackupError`] if the store fails.
-    pub async fn reached_despite_losses(
+    pub async fn check_losses(
         &self,
         only: Option<PartitionId>,
         point: PointInTime,
-    ) -> Result<u64, BackupError> {
+    ) -> Result<LossCheck, BackupError> {
         let partitions = match only {
             Some(p) => vec![p],
             None => self.existing().await?.into_iter().collect(),
         };
-        let starts = stream::iter(partitions).map(|p| async move {
-            match Box::pin(self.start_of_loss(p, point)).await {
-                Err(BackupError::TooEarly { .. }) => Ok(None),
+        let starts = stream::iter(partitions).map(|p| Box::pin(self.start_of_loss(p, point)));
+        let mut starts = starts.buffer_unordered(4 * AT_ONCE);
+        let mut check = LossCheck { reached_micros: point.at_micros, is_complete: true };
+        while let Some(start) = starts.next().await {
+            match start {
+                Ok(None) => {}
+                Ok(Some(micros)) => check.reached_micros = check.reached_micros.min(micros),
+                Err(BackupError::TooEarly { .. }) => check.is_complete = false,
                 // The segments' own history is the way back that remains after such damage.
-                Err(error) if error.kind() == ErrorKind::Corrupt => {
-                    tracing::warn!("cannot tell if an accepted loss concerns this time: {error}");
-                    Ok(None)
-                }
-                start => start,
+                Err(error) if error.kind() == ErrorKind::Corrupt => check.is_complete = false,
+                Err(error) => return Err(error),
             }
-        });
-        let starts: Vec<_> = starts.buffer_unordered(4 * AT_ONCE).try_collect().await?;
-        Ok(starts.into_iter().flatten().fold(point.at_micros, u64::min))
+        }
+        Ok(check)
     }
 
     /// The start of the lost period around a time, or else that time; `None` if no loss follows it.

@@ -45,6 +45,7 @@ pub(crate) use create::{DOCUMENT, FOLDER};
 pub use document::{Backup, HeldStep, Origin};
 pub use error::BackupError;
 pub use logged::Logged;
+pub use losses::LossCheck;
 pub use name::BackupName;
 pub(crate) use name::CHECKPOINT;
 pub use reach::KeyFilter;

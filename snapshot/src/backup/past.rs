@@ -144,6 +144,14 @@ impl Backups {
         stream::iter(places).map(read).buffered(READS_AT_ONCE)
     }
 
+    /// The time since which the nodes keep the history of databases, if they have noted it.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the store fails.
+    pub async fn databases_since_micros(&self) -> Result<Option<u64>, BackupError> {
+        Ok(self.store().windows().await?.databases.map(|window| window.since_micros))
+    }
+
     /// The note of this name that [`Self::begin_revert`] has stored.
     ///
     /// # Errors

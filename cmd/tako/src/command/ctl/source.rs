@@ -193,6 +193,14 @@ impl Source {
     }
 }
 
+/// Says that a search for accepted losses was incomplete.
+pub(super) fn warn_of_unknown_loss() {
+    eprintln!(
+        "warning: if --accept-loss gave up commits from before this time, the result lacks them; the cluster's \
+         history cannot tell, because it is off, too short or damaged"
+    );
+}
+
 /// Returns a function that reports the progress of a long task on standard error, at most every 2 seconds.
 pub(super) fn narrator() -> impl Fn(Progress) + Sync {
     let last = std::sync::Mutex::new((std::time::Instant::now(), ""));

@@ -25,8 +25,7 @@ struct Loss {
 }
 
 /// Writes `first`, `kept` and `lost` to a port. Then the store loses the last one, and the cluster accepts that.
-fn after_a_loss(write: impl Fn(u16, &str)) -> (Cluster, Loss) {
-    let mut cluster = one_node("1s", "");
+fn after_a_loss(mut cluster: Cluster, write: impl Fn(u16, &str)) -> (Cluster, Loss) {
     cluster.start();
     let port = cluster.proxy;
     write(port, "first");
@@ -55,7 +54,7 @@ fn after_a_loss(write: impl Fn(u16, &str)) -> (Cluster, Loss) {
 #[test]
 fn writes_that_were_given_up_leave_a_gap() {
     let (cluster, Loss { before, lost_from, within }) =
-        after_a_loss(|port, value| must_put(port, "key", value));
+        after_a_loss(one_node("1s", ""), |port, value| must_put(port, "key", value));
     let port = cluster.proxy;
     assert_eq!(must_get(port, "key").as_deref(), Some("kept"));
 
@@ -76,17 +75,34 @@ fn writes_that_were_given_up_leave_a_gap() {
     }
 }
 
+fn sql(port: u16, text: &str) -> String {
+    let (status, body) = http("POST", port, "/sql/shop", text.as_bytes()).expect("an answer");
+    assert_eq!(status, 200);
+    String::from_utf8_lossy(&body).into_owned()
+}
+
+fn commit(port: u16, value: &str) {
+    sql(port, &format!("DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT '{value}' AS a"));
+}
+
+#[test]
+fn a_database_goes_back_with_a_warning_if_no_history_shows_the_time_of_a_loss() {
+    let mut cluster = Cluster::new(1);
+    cluster.more = "history: off\n".to_owned();
+    cluster.configure("1s", 1);
+    let (cluster, loss) = after_a_loss(cluster, commit);
+    let coordinator = format!("127.0.0.1:{}", cluster.coordinator);
+    for action in ["revert", "restore"] {
+        let done =
+            tako(&["ctl", action, "--database=shop", "-c", &coordinator, "--at", &loss.within]);
+        assert!(done.status.success(), "{done:?}");
+        assert!(String::from_utf8_lossy(&done.stderr).contains("gave up commits"), "{done:?}");
+    }
+}
+
 #[test]
 fn commits_that_were_given_up_leave_a_gap_in_the_history_of_a_database() {
-    let sql = |port, text: &str| {
-        let (status, body) = http("POST", port, "/sql/shop", text.as_bytes()).expect("an answer");
-        assert_eq!(status, 200);
-        String::from_utf8_lossy(body.as_ref()).into_owned()
-    };
-    let write = |port, value: &str| {
-        sql(port, &format!("DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT '{value}' AS a"));
-    };
-    let (cluster, Loss { before, lost_from, within }) = after_a_loss(write);
+    let (cluster, Loss { before, lost_from, within }) = after_a_loss(one_node("1s", ""), commit);
     let must_have =
         |value| assert!(sql(cluster.proxy, "SELECT a FROM t").contains(value), "{value}");
     let (store, coordinator) = (store(&cluster), format!("127.0.0.1:{}", cluster.coordinator));
@@ -97,7 +113,7 @@ fn commits_that_were_given_up_leave_a_gap_in_the_history_of_a_database() {
             let first = ["ctl", action, selection, "--store", &store, "-c", &coordinator];
             tako(&[&first[..], &["--format=json", "--at"], at].concat())
         };
-        write(cluster.proxy, "new");
+        commit(cluster.proxy, "new");
         let after = stored(&cluster);
         let refused = go_to(&[&within]);
         assert_eq!(refused.status.code(), Some(3), "{action} {selection}: {refused:?}");
@@ -111,6 +127,7 @@ fn commits_that_were_given_up_leave_a_gap_in_the_history_of_a_database() {
         for (at, value) in [(&after, "new"), (&before, "first")] {
             let done = go_to(&[at]);
             assert!(done.status.success(), "{done:?}");
+            assert!(!String::from_utf8_lossy(&done.stderr).contains("gave up"), "{done:?}");
             must_have(value);
         }
     }

@@ -5,7 +5,7 @@ use std::{thread, time::Duration};
 use serde_json::Value;
 use tako_types::{Clock as _, SystemClock};
 
-use super::{now, stored, with_history};
+use super::{command, now, stored, with_history};
 use crate::{
     outage::{Fault, Outage},
     support::{Cluster, http, must_get, must_paste, must_put},
@@ -155,4 +155,19 @@ fn without_a_history_a_restored_segment_leaves_a_copy_of_its_present_content() {
         (code, [read(&cluster, "shop"), read(&cluster, copy)]),
         (Some(0), ["then", "precious"].map(String::from))
     );
+}
+
+#[test]
+fn a_time_before_the_cluster_existed_deletes_no_database() {
+    let cluster = with_history();
+    let empty = now();
+    write(&cluster, "shop", "mine");
+    for selection in ["--database=shop", "--databases=s"] {
+        let done = command(&cluster, &["--at", "-1h", selection]).output().expect("it runs");
+        assert_eq!(done.status.code(), Some(3), "{done:?}");
+        assert!(String::from_utf8_lossy(&done.stderr).contains("reaches back only to"), "{done:?}");
+    }
+    assert_eq!(read(&cluster, "shop"), "mine");
+    super::revert(&cluster, &["--at", &empty, "--databases=s"]);
+    assert_eq!(read(&cluster, "shop"), "404");
 }

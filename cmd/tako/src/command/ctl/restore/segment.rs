@@ -20,7 +20,7 @@ use super::{
         backup::warn_of_no_checksums,
         hint::{option, url_option},
         servers::AtUrl,
-        source::Source,
+        source::{Source, warn_of_unknown_loss},
         target::Target,
     },
     RestoreArgs,
@@ -170,12 +170,14 @@ impl Work<'_> {
         let reached = match point_of(&self.server.servers().await?, self.id.as_str(), at).await? {
             Some(reached) => {
                 let id = Some(self.id.as_str().as_bytes());
-                let check =
-                    async |history: &History<'_>| history.reached_despite_losses(id, at, now).await;
-                let kept =
+                let check = async |history: &History<'_>| history.check_losses(id, at, now).await;
+                let losses =
                     source.with_history(&self.args.source.tls, self.args.accepts(), check).await?;
+                if !losses.is_complete {
+                    warn_of_unknown_loss();
+                }
                 self.restore_own_past(&at.to_string()).await?;
-                reached.min(kept)
+                reached.min(losses.reached_micros)
             }
             None => {
                 let read =

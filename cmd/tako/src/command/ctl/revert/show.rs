@@ -7,7 +7,7 @@ use tako_data::quoted;
 use tako_segments::format_time;
 use tako_undo::{Action, Counts, Event, Order, Report};
 
-use super::super::hint::option;
+use super::super::{hint::option, source::warn_of_unknown_loss};
 use crate::{
     command::output::{Output, print, print_json},
     failure::Failure,
@@ -63,6 +63,7 @@ impl<'a> Shown<'a> {
                 format_time(micros)
             ),
             Event::Waits => eprintln!("waiting until the store has the present values"),
+            Event::LossUnknown => warn_of_unknown_loss(),
             Event::Changes(micros) => {
                 self.undo_micros = Some(micros);
                 eprintln!(
