@@ -167,10 +167,13 @@ class Cluster:
 
     def logs(self) -> str:
         """Returns what Tako and systemd have logged about Tako's units, and keeps it in the folder."""
-        read = "journalctl --unit 'tako-*' --output cat"
-        logs = on_each(self.guests, lambda guest: guest.run(read))
+        # After a power cut, journalctl may find no unit for a pattern.
+        read = "journalctl --output cat --unit tako-coordinator --unit tako-proxy --unit tako-node@"
+        logs = on_each(self.guests, lambda guest: guest.run(read + guest.name))
         for guest, log in zip(self.guests, logs, strict=True):
             (self.folder / f"{guest.name}-tako.log").write_text(log)
+        if not all("Started tako-node@" in log for log in logs):
+            raise Failure("a guest's journal lacks the start of its node, so it may lack alarms too")
         return "\n".join(logs)
 
     def check_logs(self) -> None:
