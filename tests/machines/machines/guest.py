@@ -58,8 +58,6 @@ class Guest:
         """Returns when the guest takes commands. Its units may still be starting."""
         self.boots += 1
         kernel = "net.ifnames=0 ipv6.disable=1"
-        # These spare time in an emulator, and its timers may be late.
-        kernel += " mitigations=off cryptomgr.notests no_timer_check norandmaps audit=0 init_on_alloc=0"
         kernel += f" systemd.hostname={self.name} systemd.machine_id={self.number:032x}"
         kernel += "".join(f" systemd.mask={unit}" for unit in NEEDLESS_UNITS.split())
         kernel += f" ip={self.address}:::24::eth0:off"
