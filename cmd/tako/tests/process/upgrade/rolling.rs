@@ -209,6 +209,16 @@ fn rows(port: u16, path: &str, script: &str) -> Value {
     })
 }
 
+/// Waits until the clock has passed a value's timestamp, which can be ahead after a node's restart. Until then, the history
+/// counts the write as a later one, and a revert of bd672cbe keeps it.
+fn await_timestamp(port: u16, key: &str) {
+    wait_for("the time of a write", || {
+        let (_, body) = http("GET", port, &format!("/stat/{key}"), b"").ok()?;
+        let micros: u64 = String::from_utf8(body).ok()?.parse().ok()?;
+        (micros < SystemClock.now_micros()).then_some(())
+    });
+}
+
 /// Waits until the store has all earlier writes, and returns that time.
 fn stored(cluster: &Cluster) -> String {
     for (at, (port, _)) in cluster.nodes.iter().enumerate() {
@@ -260,18 +270,20 @@ fn a_cluster_with_log_history_and_feed_rolls_from_the_last_release_and_back() {
                 assert_eq!(setting, "0");
             }
             if round == UPGRADED {
+                await_timestamp(cluster.proxy, "round");
                 upgraded = stored(cluster);
             }
         }
     });
     // The old release reads the log and the history that this one has written.
+    await_timestamp(cluster.proxy, "round");
     stored(&cluster);
     let mut revert = Command::new(&old);
     revert.args(["ctl", "revert", "--key", "round", "--at", &upgraded]);
     revert.args(["-c", &format!("127.0.0.1:{}", cluster.coordinator)]);
     let done = revert.arg("--store").arg(cluster.var().join("store")).output().expect("it runs");
     assert!(done.status.success(), "{done:?}");
-    assert_eq!(must_get(cluster.proxy, "round"), Some(UPGRADED.to_string()));
+    assert_eq!(must_get(cluster.proxy, "round"), Some(UPGRADED.to_string()), "{done:?}");
 }
 
 /// In an upgraded cluster. Afterwards the old release must be able to serve it again.
