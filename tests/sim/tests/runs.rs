@@ -76,6 +76,14 @@ fn a_few_seeds_of_every_scenario_show_nothing_wrong() {
     }
 }
 
+/// The simulator empties a disk if its rollback is outside the guarantees. That must not replace all rollbacks.
+#[test]
+fn disks_go_back_to_earlier_images() {
+    let output = simulator(&["--seeds", "10", "--from", "1", "--scenario", "disks"]);
+    let text = text(&output);
+    assert!(output.status.success() && text.contains(" disk rolled back"), "{text}");
+}
+
 #[test]
 fn a_seed_is_the_same_run_every_time() {
     let trace = |seed: &str| {
