@@ -144,7 +144,15 @@ impl Plan {
         if checked.is_none() && Notes::of(backups, revert.order).has_changed(start).await? {
             checked = Some(0);
         }
-        let past = revert.history.stored_state(point, &is_selected, checked).await?;
+        // A key that was created and deleted since the last flush is neither listed nor stored, so `present` misses it.
+        let flushed_micros =
+            clock.now_micros().saturating_sub(revert.history.late_after().as_micros() as u64);
+        let is_stored =
+            checked.is_some() || start.at_micros <= flushed_micros || revert.history.hurry().await;
+        let mut past = revert.history.stored_state(point, &is_selected, checked).await?;
+        if !is_stored {
+            past.reached_micros = past.reached_micros.min(flushed_micros);
+        }
         Ok(Self { selection: selection.clone(), present, past, stored_micros })
     }
 

@@ -109,6 +109,19 @@ fn writes_that_the_store_lacked_are_in_the_state_of_their_time_and_a_revert_can_
 }
 
 #[test]
+fn a_revert_does_not_claim_a_write_that_was_deleted_before_the_store_had_it() {
+    let mut cluster = one_node("5m", "");
+    cluster.start();
+    must_put(cluster.proxy, "passing", "then");
+    let written = format_time(now().parse().expect("a time"));
+    let then = now();
+    http("DELETE", cluster.proxy, "/values/passing", b"").expect("deleted");
+    let told = report(&cluster, &["--at", &then, "--key", "passing"]);
+    let is_claimed = written.as_str() <= told["reached"].as_str().expect("a time");
+    assert!(!is_claimed || must_get(cluster.proxy, "passing").is_some(), "{told}");
+}
+
+#[test]
 fn a_time_within_an_outage_of_the_store_is_refused_with_the_last_one_that_has_a_state() {
     let mut cluster = one_node("500ms", "");
     cluster.start();
