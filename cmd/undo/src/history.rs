@@ -136,9 +136,6 @@ impl History<'_> {
         is_selected: KeyFilter<'_>,
     ) -> Result<State, UndoError> {
         let point = self.point(at_micros, now_micros)?;
-        let end_of = |partitions: &BTreeMap<PartitionId, PastState>| {
-            partitions.values().map(|state| state.newest_micros).max().unwrap_or_default()
-        };
         let mut partitions = self.states_at(point, "finding the past state").await?;
         let mut is_stored = at_micros + self.late_after().as_micros() as u64 <= end_of(&partitions)
             || self.document.is_some_and(Published::is_asleep);
@@ -288,6 +285,11 @@ impl History<'_> {
         records.close().await;
         Ok((file?, state.reached_micros))
     }
+}
+
+/// The time of the store's newest flush or step.
+pub(crate) fn end_of(partitions: &BTreeMap<PartitionId, PastState>) -> u64 {
+    partitions.values().map(|state| state.newest_micros).max().unwrap_or_default()
 }
 
 fn head_of(id: &[u8]) -> Result<StoredKey, UndoError> {

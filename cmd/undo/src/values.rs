@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Event, Report, Revert, Selection, State, UndoError,
+    history::end_of,
     past::{PastValues, stored_key},
     server::ClusterClock,
     start::{Notes, Start},
@@ -30,6 +31,8 @@ struct Present {
     listed: BTreeMap<PartitionId, BTreeMap<Bytes, Version>>,
     /// Keys that the store shows as written or deleted since the revert began.
     written_since: BTreeMap<Bytes, Version>,
+    /// The store has all writes up to this time, also of keys that have no value now.
+    flushed_micros: u64,
 }
 
 impl Present {
@@ -43,7 +46,12 @@ impl Present {
             let p = stored_key(&key)?.partition(revert.history.backups.partitions_log2());
             listed.entry(p).or_default().insert(key, version);
         }
-        Ok(Self { begun_micros: start.begun_micros, listed, written_since: BTreeMap::new() })
+        Ok(Self {
+            begun_micros: start.begun_micros,
+            listed,
+            written_since: BTreeMap::new(),
+            flushed_micros: 0,
+        })
     }
 
     /// True if a state of a partition has each write that the revert may replace.
@@ -84,6 +92,9 @@ impl Present {
             let states = history
                 .states_at(history.point(now, now)?, "checking that the present values are saved")
                 .await?;
+            let late_micros = history.late_after().as_micros() as u64;
+            let flushed_micros = end_of(&states).min(now).saturating_sub(late_micros);
+            self.flushed_micros = self.flushed_micros.max(flushed_micros);
             for (p, state) in &states {
                 if !done.contains(p) {
                     let mut values =
@@ -100,7 +111,9 @@ impl Present {
                 None => {
                     (revert.tell)(Event::Waits);
                     // Without an answer, the next flush brings them.
-                    history.hurry().await;
+                    if history.hurry().await {
+                        self.flushed_micros = now;
+                    }
                     until = Some(Instant::now() + history.late_after() + PATIENCE);
                 }
                 Some(until) if Instant::now() < until => sleep(LOOK_EVERY).await,
@@ -145,8 +158,7 @@ impl Plan {
             checked = Some(0);
         }
         // A key that was created and deleted since the last flush is neither listed nor stored, so `present` misses it.
-        let flushed_micros =
-            clock.now_micros().saturating_sub(revert.history.late_after().as_micros() as u64);
+        let flushed_micros = present.flushed_micros;
         let is_stored =
             checked.is_some() || start.at_micros <= flushed_micros || revert.history.hurry().await;
         let mut past = revert.history.stored_state(point, &is_selected, checked).await?;

@@ -11,7 +11,9 @@ use std::{
 use tako_segments::format_time;
 
 use super::{command, counts, now, report, revert, stored};
-use crate::support::{Cluster, free_port, http, http_with, json, must_get, must_put, wait_for};
+use crate::support::{
+    Cluster, free_port, http, http_with, json, must_get, must_put, tako, wait_for,
+};
 
 pub(super) fn one_node(interval: &str, more: &str) -> Cluster {
     let mut cluster = Cluster::new(1);
@@ -119,6 +121,30 @@ fn a_revert_does_not_claim_a_write_that_was_deleted_before_the_store_had_it() {
     let told = report(&cluster, &["--at", &then, "--key", "passing"]);
     let is_claimed = written.as_str() <= told["reached"].as_str().expect("a time");
     assert!(!is_claimed || must_get(cluster.proxy, "passing").is_some(), "{told}");
+}
+
+#[test]
+fn a_revert_does_not_claim_a_deleted_write_that_its_node_cannot_store() {
+    let mut cluster = one_node("500ms", "");
+    cluster.start();
+    let (port, store, aside) =
+        (cluster.proxy, cluster.var().join("store"), cluster.var().join("aside"));
+    must_put(port, "other", "stored");
+    stored(&cluster);
+    fs::rename(&store, &aside).and_then(|()| fs::write(&store, "")).expect("the store is away");
+    must_put(port, "passing", "then");
+    let then = now();
+    http("DELETE", port, "/values/passing", b"").expect("deleted");
+    // A write is late after two intervals and 5 s.
+    thread::sleep(Duration::from_secs(7));
+
+    let coordinator = format!("127.0.0.1:{}", cluster.coordinator);
+    let first = ["ctl", "revert", "-c", &coordinator, "--store", &aside.to_string_lossy()];
+    let done = tako(&[&first[..], &["--key=passing", "--format=json", "--at", &then]].concat());
+    assert!(done.status.success(), "{done:?}");
+    let told: serde_json::Value = serde_json::from_slice(&done.stdout).expect("JSON");
+    let then = format_time(then.parse().expect("a time"));
+    assert!(told["reached"].as_str().expect("a time") < then.as_str(), "{told}");
 }
 
 #[test]
