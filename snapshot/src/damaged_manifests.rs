@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use slatedb::{Checkpoint, VersionedManifest, admin::Admin};
+use slatedb::{VersionedManifest, admin::Admin};
 use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
@@ -81,7 +81,7 @@ impl Snapshots {
             let is_lost = match self.shared.manifest_of(p, &checkpoint).await {
                 Ok(Some(_)) => false,
                 // The checkpoint may have been deleted meanwhile, and its manifest collected.
-                Ok(None) => self.still_lists(p, &checkpoint).await?,
+                Ok(None) => self.still_lists(p, checkpoint.id.as_u128()).await?,
                 Err(SnapshotError::Corrupt(_)) => true,
                 Err(error) => return Err(error),
             };
@@ -92,15 +92,16 @@ impl Snapshots {
         Ok(damaged)
     }
 
-    async fn still_lists(
+    /// True if the newest manifest is intact, and lists the checkpoint with this id.
+    pub(crate) async fn still_lists(
         &self,
         p: PartitionId,
-        checkpoint: &Checkpoint,
+        id: u128,
     ) -> Result<bool, SnapshotError> {
         let Newest::Intact(Some(newest)) = self.shared.newest_manifest(p).await? else {
             return Ok(false);
         };
-        Ok(newest.checkpoints().iter().any(|it| it.id == checkpoint.id))
+        Ok(newest.checkpoints().iter().any(|it| it.id.as_u128() == id))
     }
 }
 

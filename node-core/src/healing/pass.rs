@@ -102,9 +102,11 @@ impl Healer {
         self.report_unrepaired(&report, is_from_start).await;
     }
 
-    /// Reports damaged and missing manifests.
-    async fn check_manifests(&self, p: PartitionId) -> Result<(), SnapshotError> {
+    /// Reports damaged and missing manifests, and the backups that were lost with them.
+    async fn check_manifests(&self, p: PartitionId, step: StepNumber) -> Result<(), SnapshotError> {
         let snapshots = self.engine.snapshots();
+        // Both lists are read before the first report, because the caller repeats this after an error.
+        let unlisted = snapshots.unlisted_backups(p, step).await?;
         for (number, needed_by) in snapshots.damaged_manifests(p).await? {
             self.count(p, |report| report.unreadable += 1);
             let cure = match needed_by {
@@ -118,6 +120,13 @@ impl Healer {
             let path = snapshots.manifest_name(p, number);
             self.find(format!(
                 "partition {p}: the manifest {path} is damaged or missing; put an intact copy back, or {cure}"
+            ));
+        }
+        for name in unlisted {
+            self.count(p, |report| report.unreadable += 1);
+            self.find(format!(
+                "partition {p}: the store has lost the snapshot that the backup {name} needs; delete that backup, and \
+                 make a new one"
             ));
         }
         Ok(())
@@ -165,7 +174,7 @@ impl Healer {
             let began = Instant::now();
             let next = async {
                 if !has_checked_manifests {
-                    self.check_manifests(p).await?;
+                    self.check_manifests(p, step).await?;
                     has_checked_manifests = true;
                 }
                 scan.page(TAIL_ENTRIES_MAX, HEALING_PAGE_BYTES).await

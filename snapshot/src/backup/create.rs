@@ -469,7 +469,7 @@ fn named(manifest: &VersionedManifest, name: &str) -> Vec<u128> {
 
 /// The names of all backups that have a document. `objects` are the names of all objects in the folder of
 /// backups.
-fn documents(objects: &[String]) -> Vec<BackupName> {
+pub(super) fn documents(objects: &[String]) -> Vec<BackupName> {
     let names = objects.iter().filter_map(|object| object.strip_suffix("/document"));
     let mut names: Vec<_> = names.filter_map(|name| BackupName::new(name).ok()).collect();
     names.sort();

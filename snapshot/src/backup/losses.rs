@@ -10,7 +10,7 @@ use tako_types::{ErrorKind, PartitionId};
 use super::{AT_ONCE, BackupError, Backups, PointInTime};
 use crate::timeline;
 
-/// What accepted losses mean for the state of a time.
+/// The effect of accepted losses on the state of a time.
 #[derive(Debug, Clone, Copy)]
 pub struct LossCheck {
     /// No known loss has taken a write of the state up to this time.

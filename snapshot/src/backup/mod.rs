@@ -32,6 +32,7 @@ mod restore;
 mod root;
 mod source;
 mod time;
+mod unlisted;
 mod verify;
 
 use std::{collections::BTreeSet, sync::Arc};

@@ -3,6 +3,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use serde_json::Value;
@@ -76,6 +77,40 @@ fn a_scrub_reads_everything_and_ends_with_7_when_something_rotted() {
     let (code, one) = scrub(&cluster, &["--partition", "3"]);
     assert!(code == Some(0) || code == Some(7), "{one:#}");
     assert_eq!(one["partitions"], 1);
+}
+
+#[test]
+fn a_scrub_names_the_backups_that_an_accepted_loss_has_taken() {
+    let backup = |cluster: &Cluster, action: &str, name: &str| {
+        must_put(cluster.proxy, "key", name);
+        let (code, said) = cluster.order(&["ctl", "backup", action, name]);
+        assert_eq!(code, Some(0), "{said}");
+    };
+    let mut cluster = Cluster::started(1);
+    backup(&cluster, "create", "earlier");
+    backup(&cluster, "create", "renewed");
+    assert!(cluster.stop().success());
+    let (all, copy) = (cluster.var().join("store/partitions"), cluster.var().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&all, &copy]).status().expect("cp").success());
+
+    cluster.start();
+    for (action, name) in [("delete", "renewed"), ("create", "renewed"), ("create", "later")] {
+        backup(&cluster, action, name);
+    }
+    assert!(cluster.stop().success());
+    fs::remove_dir_all(&all).and_then(|()| fs::rename(&copy, &all)).expect("an older copy");
+    cluster.arguments = vec!["--accept-loss".to_owned()];
+    cluster.start();
+
+    let (code, found) = scrub(&cluster, &[]);
+    assert_eq!(code, Some(7), "{found:#}");
+    let is_named = |name| found.to_string().contains(&format!("the backup {name} needs"));
+    assert_eq!(["earlier", "renewed", "later"].map(is_named), [false, true, true], "{found:#}");
+    for (action, name) in [("delete", "renewed"), ("delete", "later"), ("create", "new")] {
+        backup(&cluster, action, name);
+    }
+    let (code, clean) = scrub(&cluster, &[]);
+    assert_eq!(code, Some(0), "{clean:#}");
 }
 
 #[test]
