@@ -201,6 +201,28 @@ async fn a_block_that_rotted_in_the_store_is_found_although_it_is_cached_and_the
     assert!(findings[0].contains("cannot be read"), "{findings:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_report_of_damage_ends_after_a_clean_scrub_by_another_replica() {
+    let cluster = Cluster::started(&one_partition(3), &THREE).await;
+    let n1 = cluster.node("n1");
+    cluster.fill("n1", 3, "value").await;
+    step(n1).await;
+    commit_wrongly(&cluster, "k1", Bytes::from_static(b"no record"), above(n1)).await;
+    for _ in 0..2 {
+        scrub(n1).await;
+        assert_eq!(n1.healer.report().findings.len(), 1);
+    }
+    assert_eq!(n1.replica.engine().findings().damages().len(), 1);
+
+    cluster.fill("n1", 3, "again").await;
+    step(cluster.node("n2")).await;
+    assert_eq!(scrub(cluster.node("n2")).await.bad, 0);
+    eventually("the report ends", async || n1.replica.engine().findings().damages().is_empty())
+        .await;
+    assert_eq!(n1.healer.report().findings, [""; 0]);
+}
+
 /// Changes a byte in the middle of the only table.
 async fn flip_a_byte_of_a_table(cluster: &Cluster) {
     use futures::TryStreamExt as _;

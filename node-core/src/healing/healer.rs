@@ -3,10 +3,10 @@
 //!
 //! Invariant: one thing is read at a time. Jobs go before scheduled turns, and each job is queued
 //! at most once. A running turn speeds up while jobs wait. Every finding is counted and logged, and
-//! the latest ones are kept for reports.
+//! the latest ones are kept. Reports have only those of each part's last scrub.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -36,7 +36,7 @@ use crate::{
 
 /// Longest wait for a change of the configuration. The change itself also ends the wait.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
-/// Longest wait while the store lacks pages of a segment, so that its damage ends soon after its cure.
+/// Longest wait while damage is reported, so that the report ends soon after the cure.
 const REVIEW_EVERY: Duration = Duration::from_secs(10);
 
 /// A job that an operator requested.
@@ -57,8 +57,19 @@ pub(super) struct State {
     pub(super) orphans: OrphanReport,
     /// The segments that are reported as damage.
     pub(super) torn: Vec<Lack>,
-    findings: VecDeque<String>,
+    /// The partitions that are reported as damage.
+    pub(super) unrepaired: BTreeSet<PartitionId>,
+    /// The part whose scrub began last.
+    reading: Option<ScrubPart>,
+    findings: VecDeque<Finding>,
     found_count: u64,
+}
+
+#[derive(Debug)]
+struct Finding {
+    /// `None` once the part is scrubbed again.
+    part: Option<ScrubPart>,
+    text: String,
 }
 
 /// See the module.
@@ -137,7 +148,7 @@ impl Healer {
         Ok(self.report())
     }
 
-    /// Findings so far, and jobs that are running or waiting.
+    /// The results of each part's last scrub, and jobs that are running or waiting.
     #[must_use]
     pub fn report(&self) -> ScrubReport {
         let state = self.state.lock();
@@ -145,6 +156,7 @@ impl Healer {
             ScrubJob::Partition(p) => Some(*p),
             ScrubJob::Journal | ScrubJob::Orphans { .. } => None,
         });
+        let current = state.findings.iter().filter(|it| it.part.is_some());
         ScrubReport {
             waiting: waiting.collect(),
             journal_waiting: state.orders.contains(&ScrubJob::Journal),
@@ -152,8 +164,14 @@ impl Healer {
             partitions: state.partitions.values().copied().collect(),
             journal: state.journal,
             orphans: state.orphans.clone(),
-            findings: state.findings.iter().cloned().collect(),
+            findings: current.map(|it| it.text.clone()).collect(),
         }
+    }
+
+    /// The latest findings, including those of earlier scrubs.
+    #[must_use]
+    pub fn all_findings(&self) -> Vec<String> {
+        self.state.lock().findings.iter().map(|it| it.text.clone()).collect()
     }
 
     /// Number of findings since the start, including those no longer kept.
@@ -170,6 +188,15 @@ impl Healer {
         !self.state.lock().orders.is_empty()
     }
 
+    /// Takes a part's earlier findings out of the reports, because their cures may do harm by now.
+    pub(super) fn begin(&self, part: ScrubPart) {
+        let mut state = self.state.lock();
+        state.reading = Some(part);
+        for finding in &mut state.findings {
+            finding.part.take_if(|it| *it == part);
+        }
+    }
+
     /// Logs a finding and keeps it for reports.
     pub(super) fn find(&self, text: String) {
         tracing::error!("scrub: {text}");
@@ -178,7 +205,8 @@ impl Healer {
         if FINDINGS_MAX <= state.findings.len() {
             state.findings.pop_front();
         }
-        state.findings.push_back(shortened(text));
+        let part = state.reading;
+        state.findings.push_back(Finding { part, text: shortened(text) });
     }
 
     async fn work(&self) {
@@ -194,7 +222,9 @@ impl Healer {
                 self.state.lock().orders.pop_front();
                 continue;
             }
-            let wait_max = if self.review_torn().await { REVIEW_EVERY } else { IDLE_MAX };
+            let (is_torn, is_unrepaired) =
+                (self.review_torn().await, self.review_unrepaired().await);
+            let wait_max = if is_torn || is_unrepaired { REVIEW_EVERY } else { IDLE_MAX };
             // Time since the task began, because the wall clock may jump.
             let passed = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
             let now = began_micros.saturating_add(passed);

@@ -14,7 +14,7 @@ use tako_journal::JournalError;
 use tako_types::{PartitionId, StoredKey, limits::CALL_DEADLINE};
 use tokio::time::{Instant, sleep};
 
-use super::{Healer, read_rate::ReadRate};
+use super::{Healer, read_rate::ReadRate, schedule::ScrubPart};
 
 /// Time limit of a forced step, the same as for a draining node.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
@@ -22,6 +22,7 @@ const STEP_DEADLINE: Duration = Duration::from_secs(20);
 impl Healer {
     /// Reads every complete file of the journal, and reports the entries that steps keep leaving out.
     pub(super) async fn scrub_journal(&self, by_hand: bool) {
+        self.begin(ScrubPart::Journal);
         let journal = self.engine.journal().clone();
         let (mut file_count, mut bad_count, mut lost_count) = (0, 0, 0);
         for file in journal.complete_files() {

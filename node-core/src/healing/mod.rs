@@ -8,7 +8,7 @@
 //!                           └► orphans: unused files in the store (by hand only)
 //! ```
 //! In reading order: [`schedule`] and [`read_rate`] (when and how fast, pure) · [`healer`] (the
-//! owner) · [`pass`] (a partition's snapshot) · [`mend`] (a bad record) · [`journal`] ·
+//! owner) · [`pass`] (a partition's snapshot) · [`mend`] (a bad record) · [`unrepaired`] · [`journal`] ·
 //! [`orphans`] · [`stored_segments`] (heads without their pages). [`segments`] mends segments after a loss, for
 //! refills and steps.
 //!
@@ -29,6 +29,7 @@ mod read_rate;
 mod schedule;
 mod segments;
 mod stored_segments;
+mod unrepaired;
 
 pub use healer::Healer;
 pub(crate) use segments::Mender;

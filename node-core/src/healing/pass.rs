@@ -17,7 +17,9 @@ use tako_types::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{Healer, overdue::Noting, read_rate::ReadRate, stored_segments::PartsRead};
+use super::{
+    Healer, overdue::Noting, read_rate::ReadRate, schedule::ScrubPart, stored_segments::PartsRead,
+};
 
 /// Wait if the store does not answer; it doubles up to the maximum.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -68,6 +70,7 @@ impl Healer {
             ..PartitionScrub::default()
         };
         self.state.lock().partitions.insert(p, report);
+        self.begin(ScrubPart::Partition(p));
         let is_from_start = after.is_none();
         let whole = match &view.reader {
             None => true,
@@ -132,27 +135,6 @@ impl Healer {
         Ok(())
     }
 
-    /// Reports the damage that a pass has left. A pass over all rows that leaves none ends the report.
-    async fn report_unrepaired(&self, report: &PartitionScrub, is_from_start: bool) {
-        let (p, me) = (report.partition, self.engine.node());
-        // Databases without their pages have reports of their own.
-        let torn = self.state.lock().torn.iter().filter(|lack| lack.p == p).count() as u64;
-        let left = report.bad.saturating_sub(report.healed + torn) + report.unreadable;
-        let subject = format!("records of partition {p}");
-        if 0 < left {
-            let places = if left == 1 { "place" } else { "places" };
-            let text = format!(
-                "the scrub could not repair partition {p} in {left} {places}, which `tako ctl log {me}` names. Unless it \
-                 gives another cure, put lost objects back, write damaged keys again, or restore a backup. \
-                 This report ends with the next clean scrub"
-            );
-            self.engine.findings().damage(&subject, text);
-            self.note_damage(p).await;
-        } else if report.whole && is_from_start {
-            self.engine.findings().mended(&subject);
-        }
-    }
-
     fn count(&self, p: PartitionId, change: impl FnOnce(&mut PartitionScrub)) {
         if let Some(report) = self.state.lock().partitions.get_mut(&p) {
             change(report);
@@ -214,8 +196,8 @@ impl Healer {
                 Err(SnapshotError::Gone) => {
                     self.count(p, |report| report.unreadable += 1);
                     self.find(format!(
-                        "partition {p}: files of its newest snapshot are missing in the store; only a \
-                         backup can restore their records"
+                        "partition {p}: files of its newest snapshot are missing in the store; put them \
+                         back, or restore a backup that passes `verify`"
                     ));
                     return false;
                 }

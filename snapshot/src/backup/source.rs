@@ -98,8 +98,9 @@ impl Backups {
                 return Ok(());
             }
             Err(BackupError::Invalid(format!(
-                "{} is an older copy of the store that the nodes use: it has snapshot {found} of partition {p}, and they have \
-                 snapshot {step}; name their store, or give --store-only for a backup of this copy",
+                "{} is an older copy of the store that the nodes use, or has lost objects: it has snapshot {found} of \
+                 partition {p}, and they have snapshot {step}; name their store, put the objects back, or give \
+                 --store-only for a backup of this copy",
                 self.store().url()
             )))
         };

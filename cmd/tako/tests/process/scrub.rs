@@ -83,8 +83,7 @@ fn a_scrub_reads_everything_and_ends_with_7_when_something_rotted() {
 fn a_scrub_names_the_backups_that_an_accepted_loss_has_taken() {
     let backup = |cluster: &Cluster, action: &str, name: &str| {
         must_put(cluster.proxy, "key", name);
-        let (code, said) = cluster.order(&["ctl", "backup", action, name]);
-        assert_eq!(code, Some(0), "{said}");
+        cluster.must_order(&["ctl", "backup", action, name]);
     };
     let mut cluster = Cluster::started(1);
     backup(&cluster, "create", "earlier");

@@ -59,7 +59,8 @@ impl Healing {
         let records: u64 = report.partitions.iter().map(|row| row.records).sum();
         let most = self.records.entry(id.to_owned()).or_default();
         *most = records.max(*most);
-        self.findings.extend(report.findings.into_iter().map(|text| (id.to_owned(), text)));
+        self.findings
+            .extend(node.healer.all_findings().into_iter().map(|text| (id.to_owned(), text)));
     }
 
     fn is_healed(&self) -> bool {

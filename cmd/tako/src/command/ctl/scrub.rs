@@ -42,9 +42,9 @@ Examples:
 
 Nodes do the same by themselves, once in each background_healing_interval. Only --orphans is extra: it
 looks for files in the store that nothing refers to. A bad record is replaced by an intact one if
-another replica has it.
+another replica has it. A node that does not answer is skipped, with its journal.
 
-Exit codes: 0 everything was read and is intact; 2 wrong arguments; 6 something could not be read; 7
+Exit codes: 0 all partitions were read, without damage; 2 wrong arguments; 6 something could not be read; 7
 damage was found, healed or not. Orphans do not count as damage.";
 
 /// Pause between two questions for the progress.
@@ -381,7 +381,7 @@ impl Outcome {
 }
 
 impl ScrubbedNode {
-    /// Returns the node's findings. Nodes also remember findings of earlier scrubs, so they are shown only if
+    /// Returns the node's findings. Nodes also report those of other partitions, so they are shown only if
     /// this scrub found something.
     fn findings(&self) -> impl Iterator<Item = &String> {
         let found = self.rows().any(|row| 0 < row.bad + row.unreadable + row.stale)
