@@ -294,7 +294,7 @@ impl Plan {
         }
         let planned = stream::iter(listed.into_values()).map(|one| one.plan(revert.server, start));
         let all: Vec<Planned> = planned.buffered(READS_AT_ONCE).try_collect().await?;
-        // Before its start, a cluster has no state, not an empty one. But a restored cluster has older segments.
+        // Before its start, a cluster has no state, not an empty one. But release 0.2.0 noted no start.
         let is_new = |it: &Planned| matches!(it.fate, Fate::Takes(Action::Delete));
         let existed =
             |it: &Planned| matches!(it.fate, Fate::Unchanged | Fate::Takes(Action::Restore));

@@ -15,7 +15,7 @@ use crate::timeline;
 pub struct LossCheck {
     /// No known loss has taken a write of the state up to this time.
     pub reached_micros: u64,
-    /// False if a partition may have had a loss, and its history is too short or damaged to tell when.
+    /// False if the time precedes the cluster's restore, or the history is too short or damaged to tell the time of a loss.
     pub is_complete: bool,
 }
 
@@ -37,7 +37,10 @@ impl Backups {
         };
         let starts = stream::iter(partitions).map(|p| Box::pin(self.start_of_loss(p, point)));
         let mut starts = starts.buffer_unordered(4 * AT_ONCE);
-        let mut check = LossCheck { reached_micros: point.at_micros, is_complete: true };
+        // Only the source of a restore knows its losses, and the writes that the restore left out.
+        let origin = self.store().origin().await?;
+        let is_complete = origin.is_none_or(|it| it.created_micros <= point.at_micros);
+        let mut check = LossCheck { reached_micros: point.at_micros, is_complete };
         while let Some(start) = starts.next().await {
             match start {
                 Ok(None) => {}

@@ -181,7 +181,8 @@ impl RestoreWork<'_> {
         }
         let origin = self.origin(source, backup).await?;
         let configuration = options.configuration.as_ref();
-        root::commit(self.into.store(), options.cluster, &origin, configuration).await?;
+        let windows = self.from.store().windows().await?;
+        root::commit(self.into.store(), options.cluster, &origin, windows, configuration).await?;
         Ok(counts)
     }
 

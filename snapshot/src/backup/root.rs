@@ -14,7 +14,7 @@ use super::{BackupError, Backups, Origin, databases, document::Underway};
 use crate::{
     Published, Store,
     snapshots::bounded,
-    store::{RESTORED, RESTORING},
+    store::{RESTORED, RESTORING, WINDOWS, Windows},
 };
 
 /// Deadline for deleting one database.
@@ -59,11 +59,12 @@ pub(super) async fn begin(into: &Backups, cluster: ClusterId) -> Result<(), Back
     }
 }
 
-/// Completes the restore, so that nodes may start on the root.
+/// Completes the restore, so that nodes may start on the root. `windows` are those of the source.
 pub(super) async fn commit(
     store: &Store,
     cluster: ClusterId,
     origin: &Origin,
+    windows: Windows,
     configuration: Option<&(u64, bytes::Bytes)>,
 ) -> Result<(), BackupError> {
     let marker = store.path(RESTORING);
@@ -79,6 +80,10 @@ pub(super) async fn commit(
     }
     if let Published::Exists(_) = store.create(&store.path(RESTORED), origin.encode()).await? {
         return Err(another());
+    }
+    // Segments bring their history with them. That of values stays with the source.
+    if windows.databases.is_some() {
+        store.note_windows(&Windows { epoch: 0, values: None, ..windows }).await?;
     }
     match store.name_cluster(cluster).await? {
         Published::Written => {}
@@ -111,6 +116,7 @@ async fn wipe(into: &Backups) -> Result<(), BackupError> {
     for folder in ["partitions", "config"] {
         store.delete_below(folder).await?;
     }
+    store.delete(&store.path(WINDOWS)).await?;
     Ok(store.delete(&store.path(RESTORED)).await?)
 }
 

@@ -193,11 +193,14 @@ impl Source {
     }
 }
 
+/// Ends the claim of every write after [`warn_of_unknown_loss`].
+pub(super) const UNLESS_LOST: &str = ", unless it was given up";
+
 /// Says that a search for accepted losses was incomplete.
 pub(super) fn warn_of_unknown_loss() {
     eprintln!(
-        "warning: if --accept-loss gave up commits from before this time, the result lacks them; the cluster's \
-         history cannot tell, because it is off, too short or damaged"
+        "warning: if --accept-loss or a restore of the cluster gave up commits from before this time, the result lacks \
+         them; the cluster's history cannot tell, because it is off, too short or damaged"
     );
 }
 

@@ -91,12 +91,41 @@ fn a_database_goes_back_with_a_warning_if_no_history_shows_the_time_of_a_loss() 
     cluster.more = "history: off\n".to_owned();
     cluster.configure("1s", 1);
     let (cluster, loss) = after_a_loss(cluster, commit);
+    must_go_back(&cluster, &loss.within, true);
+}
+
+fn must_go_back(cluster: &Cluster, at: &str, warns: bool) {
     let coordinator = format!("127.0.0.1:{}", cluster.coordinator);
     for action in ["revert", "restore"] {
-        let done =
-            tako(&["ctl", action, "--database=shop", "-c", &coordinator, "--at", &loss.within]);
+        let done = tako(&["ctl", action, "--database=shop", "-c", &coordinator, "--at", at]);
         assert!(done.status.success(), "{done:?}");
-        assert!(String::from_utf8_lossy(&done.stderr).contains("gave up commits"), "{done:?}");
+        for (output, text) in [(&done.stderr, "gave up commits"), (&done.stdout, "unless it was")] {
+            assert_eq!(String::from_utf8_lossy(output).contains(text), warns, "{done:?}");
+        }
+    }
+}
+
+#[test]
+fn a_restored_cluster_has_the_history_of_databases_but_claims_no_commit_after_its_backup() {
+    let mut cluster = one_node("1s", "");
+    cluster.start();
+    let empty = stored(&cluster);
+    commit(cluster.proxy, "kept");
+    cluster.must_order(&["ctl", "backup", "create", "b"]);
+    commit(cluster.proxy, "left out");
+    let (between, to) = (now(), format!("{}-new", store(&cluster)));
+    cluster.must_order(&["ctl", "restore", "--backup=b", "--to", &to]);
+    assert!(cluster.stop().success());
+    cluster.arguments = vec!["--store".to_owned(), to];
+    cluster.start();
+
+    commit(cluster.proxy, "new");
+    must_go_back(&cluster, &now(), false);
+    must_go_back(&cluster, &between, true);
+    assert!(sql(cluster.proxy, "SELECT a FROM t").contains("kept"));
+    for (at, wanted, text) in [("-1h", 3, "reaches back only"), (empty.as_str(), 0, "1 deleted")] {
+        let (code, said) = cluster.order(&["ctl", "revert", "--databases=s", "--at", at]);
+        assert!(code == Some(wanted) && said.contains(text), "{said}");
     }
 }
 

@@ -20,7 +20,7 @@ use super::{
         backup::warn_of_no_checksums,
         hint::{option, url_option},
         servers::AtUrl,
-        source::{Source, warn_of_unknown_loss},
+        source::{Source, UNLESS_LOST, warn_of_unknown_loss},
         target::Target,
     },
     RestoreArgs,
@@ -167,6 +167,7 @@ impl Work<'_> {
                 return Ok((json!({ "mark": name }), format!("to the mark {name}")));
             }
         };
+        let mut unless = "";
         let reached = match point_of(&self.server.servers().await?, self.id.as_str(), at).await? {
             Some(reached) => {
                 let id = Some(self.id.as_str().as_bytes());
@@ -175,6 +176,7 @@ impl Work<'_> {
                     source.with_history(&self.args.source.tls, self.args.accepts(), check).await?;
                 if !losses.is_complete {
                     warn_of_unknown_loss();
+                    unless = UNLESS_LOST;
                 }
                 self.restore_own_past(&at.to_string()).await?;
                 reached.min(losses.reached_micros)
@@ -197,7 +199,7 @@ impl Work<'_> {
         let (at, reached) = (format_time(at), format_time(reached));
         Ok((
             json!({ "at": at, "reached": reached }),
-            format!("to {at}, with every commit up to {reached}"),
+            format!("to {at}, with every commit up to {reached}{unless}"),
         ))
     }
 

@@ -7,7 +7,10 @@ use tako_data::quoted;
 use tako_segments::format_time;
 use tako_undo::{Action, Counts, Event, Order, Report};
 
-use super::super::{hint::option, source::warn_of_unknown_loss};
+use super::super::{
+    hint::option,
+    source::{UNLESS_LOST, warn_of_unknown_loss},
+};
 use crate::{
     command::output::{Output, print, print_json},
     failure::Failure,
@@ -23,6 +26,7 @@ pub(super) struct Shown<'a> {
     undo_micros: Option<u64>,
     /// The segments that were named, for JSON.
     segments: Vec<Value>,
+    is_loss_unknown: bool,
 }
 
 fn word(action: Action) -> &'static str {
@@ -42,7 +46,14 @@ fn counted(counts: &Counts) -> String {
 
 impl<'a> Shown<'a> {
     pub(super) fn new(order: &'a Order, output: Output, cluster_options: String) -> Self {
-        Self { order, output, cluster_options, undo_micros: None, segments: Vec::new() }
+        Self {
+            order,
+            output,
+            cluster_options,
+            undo_micros: None,
+            segments: Vec::new(),
+            is_loss_unknown: false,
+        }
     }
 
     pub(super) fn event(&mut self, event: Event<'_>) {
@@ -63,7 +74,10 @@ impl<'a> Shown<'a> {
                 format_time(micros)
             ),
             Event::Waits => eprintln!("waiting until the store has the present values"),
-            Event::LossUnknown => warn_of_unknown_loss(),
+            Event::LossUnknown => {
+                self.is_loss_unknown = true;
+                warn_of_unknown_loss();
+            }
             Event::Changes(micros) => {
                 self.undo_micros = Some(micros);
                 eprintln!(
@@ -182,7 +196,8 @@ impl<'a> Shown<'a> {
             true => format!("nothing was changed; a revert to {at} would give:{counts}"),
             false => format!("reverted to {at}:{counts}"),
         }];
-        lines.push(format!("that state has every write up to {reached}"));
+        let unless = if self.is_loss_unknown { UNLESS_LOST } else { "" };
+        lines.push(format!("that state has every write up to {reached}{unless}"));
         lines.extend(report.overtaken.iter().map(|it| {
             let (id, at) = (&it.segment, format_time(it.micros));
             format!("clients wrote the database {id} after the revert began; its history has these writes at {at}")
