@@ -84,14 +84,14 @@ func (l *load) work(ctx context.Context, client int, chance *rand.Rand) {
 	for ctx.Err() == nil {
 		time.Sleep(time.Duration(chance.Int64N(int64(l.think) + 1)))
 		op, url := l.choose(client, chance), pick(chance, l.cluster.urls...)
-		last, etag := known[op.register], ""
+		last := known[op.register]
 		if op.Kind == compareAndSet {
 			op.Expected = last.number
 		}
 		op.Began = l.recorder.now()
 		switch {
 		case !op.isRow():
-			etag = l.cluster.onValue(url, &op, last.etag)
+			l.cluster.onValue(url, &op, last.etag)
 		case op.Kind == compareAndSet && op.Database == databases[len(databases)-1]:
 			l.cluster.inTransaction(url, pick(chance, l.cluster.urls...), &op)
 		default:
@@ -103,7 +103,7 @@ func (l *load) work(ctx context.Context, client int, chance *rand.Rand) {
 			clear(known)
 		}
 		if op.Outcome == done {
-			known[op.register] = memory{op.Number, etag}
+			known[op.register] = memory{op.Number, op.ETag}
 		} else if op.Outcome != mismatch {
 			time.Sleep(pauseAfterFailure)
 		}

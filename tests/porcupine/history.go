@@ -61,6 +61,9 @@ type operation struct {
 	// The number that is written or was read. Apart from 0, no number is written twice.
 	Number  int64   `json:"number"`
 	Outcome outcome `json:"outcome"`
+	// The ETags of a value's condition and answer.
+	IfMatch string `json:"if_match,omitempty"`
+	ETag    string `json:"etag,omitempty"`
 	// Microseconds since 1970, by a clock that never goes back.
 	Began int64  `json:"began"`
 	Ended int64  `json:"ended"`

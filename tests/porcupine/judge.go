@@ -102,6 +102,23 @@ func hasRepeatedWrite(operations []operation) bool {
 	})
 }
 
+// A plain write that takes effect twice changes its ETag, so a condition on the first one fails although the number is
+// the same. Returns the operations without the failed conditions whose ETags show that.
+func withoutReplacedETags(operations []operation) []operation {
+	return slices.DeleteFunc(slices.Clone(operations), func(op operation) bool {
+		if op.Outcome != mismatch || op.IfMatch == "" || op.ETag == "" || op.ETag == op.IfMatch {
+			return false
+		}
+		return slices.ContainsFunc(operations, func(put operation) bool {
+			isEarlyRead := func(other operation) bool {
+				return other.Kind == read && other.ETag == op.IfMatch && other.Began < put.Ended
+			}
+			return put.Kind == write && put.Number == op.Expected &&
+				(put.Outcome == unknown || put.ETag != op.IfMatch && slices.ContainsFunc(operations, isEarlyRead))
+		})
+	})
+}
+
 func isLostWrite(operations []operation) bool {
 	first, last := operations[0], operations[len(operations)-1]
 	return len(operations) == 2 && first.Kind == write && first.Outcome == done && last.Kind == read && last.Number == 0
@@ -128,7 +145,7 @@ func judge(history []operation) verdict {
 			found.Wrong = append(found.Wrong, fmt.Sprintf("Porcupine could not judge %s within %s", name, searchMax))
 		case check(withKnownGap(operations)) == porcupine.Ok:
 			found.KnownGaps++
-		case hasRepeatedWrite(operations):
+		case hasRepeatedWrite(operations), check(withoutReplacedETags(operations)) == porcupine.Ok:
 			found.RepeatedWrites++
 		case isLostWrite(operations):
 			found.LostWrites++

@@ -68,6 +68,32 @@ func TestOnlyAPlainWriteOfAValueMayRepeatAndOnlyBeforeItsAnswer(t *testing.T) {
 	}
 }
 
+func TestAConditionMayFailOnlyForAnETagThatAPlainWriteReplacedBeforeItsAnswer(t *testing.T) {
+	// The write is read with the ETag a from 10 on, and a condition on that fails.
+	fails := func(first operation, answered int64, written, found string) []operation {
+		history := inTurn("", first, saw(1), set(1, 2, mismatch), saw(1))
+		history[0].Ended, history[0].ETag = answered, written
+		history[1].ETag, history[2].IfMatch, history[2].ETag = "a", "a", found
+		return history
+	}
+	for name, it := range map[string]struct {
+		history         []operation
+		wrong, repeated int
+	}{
+		"replaced":              {fails(wrote(1, done), 22, "b", "b"), 0, 1},
+		"unknown, and replaced": {fails(wrote(1, unknown), 22, "", "b"), 0, 1},
+		"unknown, and kept":     {fails(wrote(1, unknown), 22, "", "a"), 1, 0},
+		"acknowledged with it":  {fails(wrote(1, done), 22, "a", "b"), 1, 0},
+		"read after the answer": {fails(wrote(1, done), 8, "b", "b"), 1, 0},
+		"found no value":        {fails(wrote(1, done), 22, "b", ""), 1, 0},
+		"conditional":           {fails(set(0, 1, done), 22, "b", "b"), 1, 0},
+	} {
+		if found := judge(it.history); len(found.Wrong) != it.wrong || found.RepeatedWrites != it.repeated {
+			t.Errorf("%s: %+v", name, found)
+		}
+	}
+}
+
 func TestAHistoryNeedsRoomForBothPlantedFaults(t *testing.T) {
 	values := inTurn("", wrote(1, done), wrote(2, done), saw(2))
 	rows := inTurn("d", wrote(3, done), set(3, 4, done), saw(4))

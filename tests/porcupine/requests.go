@@ -89,8 +89,8 @@ func (op *operation) find(found string) {
 	}
 }
 
-// Returns the ETag of the answer. A compare-and-set needs the ETag of the number that it expects.
-func (c *cluster) onValue(url string, op *operation, etag string) string {
+// A compare-and-set needs the ETag of the number that it expects.
+func (c *cluster) onValue(url string, op *operation, etag string) {
 	method, body, headers := http.MethodPut, content(op.Number), map[string]string{}
 	if op.Kind == read {
 		method, body = http.MethodGet, ""
@@ -100,7 +100,7 @@ func (c *cluster) onValue(url string, op *operation, etag string) string {
 	if op.Kind == compareAndSet && op.Expected == 0 {
 		headers["If-None-Match"] = "*"
 	} else if op.Kind == compareAndSet {
-		headers["If-Match"] = etag
+		headers["If-Match"], op.IfMatch = etag, etag
 	}
 	got := c.ask(method, url+"/values/"+op.Key, body, headers)
 	switch {
@@ -115,7 +115,7 @@ func (c *cluster) onValue(url string, op *operation, etag string) string {
 	default:
 		op.fail(got)
 	}
-	return got.etag
+	op.ETag = got.etag
 }
 
 const createTable = "CREATE TABLE IF NOT EXISTS registers (key TEXT PRIMARY KEY, content TEXT NOT NULL)"
