@@ -499,6 +499,19 @@ fn a_write_that_was_sent_again_at_a_higher_version_is_not_missed_by_who_saw_its_
 }
 
 #[test]
+fn a_delete_may_take_effect_twice_only_around_a_change_and_a_plain_write() {
+    let with = |a, b| between([put(0, 10, 1, 5), cas(20, 30, None, Some(2), 25), a, b]);
+    passes(&with(delete(15, 60, 55), put(40, 50, 3, 45)));
+    for verdict in [
+        with(delete(35, 60, 55), put(40, 50, 3, 45)),
+        with(delete(15, 60, 55), put(70, 80, 3, 75)),
+        with(delete(15, 60, 55), cas(40, 50, Some(2), Some(3), 45)),
+    ] {
+        fails(&verdict, Kind::Missed, "saw nothing, and missed 5-1", &[0, 1]);
+    }
+}
+
+#[test]
 fn a_change_that_saw_nothing_is_not_blamed_where_the_value_may_have_gone() {
     let gone = operation(11, None, Op::Delete { w: 2, timestamp: None }, Outcome::Unknown);
     passes(&between([put(0, 10, 1, 5), gone, cas(20, 30, None, Some(2), 25)]));
