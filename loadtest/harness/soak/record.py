@@ -62,8 +62,10 @@ def of_process(servers: Servers, name: str) -> Counter[str]:
         figures[f"disk/{kind or 'other'}"] += 512 * status.st_blocks
     figures["memory/own"] = 1024 * system.field(f"{pid}/status", "RssAnon")
     figures["program"] = 1024 * system.field(f"{pid}/status", "RssFile")
-    figures["threads"] = system.field(f"{pid}/status", "Threads")
     figures["processor_ms"] = round(1000 * system.processor_seconds(pid))
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            figures[f"threads/{(thread / 'comm').read_text().strip()}"] += 1
     for child in system.descendants(pid):
         # A process that has just ended lacks the field.
         with contextlib.suppress(OSError, StopIteration):
