@@ -18,6 +18,7 @@ from pathlib import Path
 from harness import system
 from harness.errors import Failure
 from harness.soak.servers import Servers
+from harness.soak.threads import count_threads
 
 FILE = "samples.ndjson"
 # Minutes, each with a figure.
@@ -63,9 +64,7 @@ def of_process(servers: Servers, name: str) -> Counter[str]:
     figures["memory/own"] = 1024 * system.field(f"{pid}/status", "RssAnon")
     figures["program"] = 1024 * system.field(f"{pid}/status", "RssFile")
     figures["processor_ms"] = round(1000 * system.processor_seconds(pid))
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            figures[f"threads/{(thread / 'comm').read_text().strip()}"] += 1
+    figures.update(count_threads(pid))
     for child in system.descendants(pid):
         # A process that has just ended lacks the field.
         with contextlib.suppress(OSError, StopIteration):

@@ -4,6 +4,7 @@ A figure is flat if its mean in the last quarter of the run is at most a tenth a
 quarter. Each quarter has the same faults. What grows steadily from nothing is two fifths above.
 """
 
+import math
 import statistics
 from dataclasses import dataclass
 
@@ -34,6 +35,8 @@ RESOURCES = [
     Resource("memory with SQL processes, MiB", [f"{it}/memory" for it in PROCESSES], MIB, 1),
     Resource("descriptors", [f"{it}/descriptors" for it in PROCESSES], 1, 2),
     Resource("threads", [f"{it}/threads" for it in PROCESSES], 1, 2),
+    # Their number stays at its peak. Their stacks count as memory.
+    Resource("spare threads", [f"{it}/spare_threads" for it in PROCESSES], 1, math.inf),
     Resource("disk, MiB", [f"{it}/disk" for it in PROCESSES], MIB, 1),
     Resource("store, MiB", ["store/bytes"], MIB, 0),
     Resource("objects in the store", ["store/objects"], 1, 0),
