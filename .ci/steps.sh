@@ -258,8 +258,9 @@ step_porcupine() {
 
 step seldom machines 'guests with systemd install and upgrade the package, reboot, lose their power, and move to ARM64'
 step_machines() {
-    local old=${TAKO_RELEASE_bd672cbe:-target/tools/releases/bd672cbe}
-    [[ -x $old ]] || cmd/tako/tests/release/build.sh bd672cbe
+    # An emulated guest is too slow for an unoptimized program.
+    local old=${TAKO_RELEASE_bd672cbe:-target/tools/releases/bd672cbe-optimized}
+    [[ -x $old ]] || cmd/tako/tests/release/build.sh --optimized bd672cbe
     tests/machines/run install --old "$old"
     tests/machines/run control
     tests/machines/run power --file-system ext4 --seed 1

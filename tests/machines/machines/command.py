@@ -25,7 +25,7 @@ def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("tests/machines/run", description="Runs Tako on emulated machines.")
     parser.add_argument("run", choices=["install", "power", "control", "arm"], help="README.md explains them")
     parser.add_argument("--tako", type=Path, help="an optimized program; by default it is built")
-    parser.add_argument("--old", type=Path, help=f"install: the program of {LAST_RELEASE}")
+    parser.add_argument("--old", type=Path, help=f"install: an optimized program of {LAST_RELEASE}")
     parser.add_argument("--arm", type=Path, help="arm: the program for ARM64; by default it is built")
     parser.add_argument("--file-system", choices=["ext4", "xfs"], default="ext4", help="power and control")
     parser.add_argument("--cuts", type=int, default=8, help="power: the number of power cuts; default 8")
@@ -33,7 +33,8 @@ def options() -> argparse.Namespace:
     parser.add_argument("--minutes-max", type=int, default=90, help="the run fails after these; default 90")
     given = parser.parse_args()
     if given.run == "install" and not given.old:
-        parser.error(f"install needs --old; `cmd/tako/tests/release/build.sh {LAST_RELEASE}` builds it")
+        build = f"cmd/tako/tests/release/build.sh --optimized {LAST_RELEASE}"
+        parser.error(f"install needs --old; `{build}` builds it")
     return given
 
 
