@@ -66,6 +66,8 @@ sleep 5
 echo {DONE}
 """
 SECOND_STAGE_SECONDS_MAX = 3 * 3600
+# The console still shows the kernel's warnings, which explain errors of a disk.
+QUIET = "quiet loglevel=5"
 # These parameters of the kernel spare time in an emulator, whose timers may also be late.
 EMULATED = "mitigations=off cryptomgr.notests no_timer_check nokaslr norandmaps audit=0 init_on_alloc=0"
 
@@ -90,7 +92,7 @@ class Architecture:
         return [
             *[self.emulator, "-machine", f"{self.machine},accel=tcg", "-cpu", self.processor],
             *["-m", "1024", "-nodefaults", "-display", "none", "-serial", "stdio", "-kernel", kernel],
-            *["-append", f"root=/dev/nvme0n1 rw rootwait console={self.console} quiet {EMULATED} {parameters}"],
+            *["-append", f"root=/dev/nvme0n1 rw rootwait console={self.console} {QUIET} {EMULATED} {parameters}"],
         ]
 
 
