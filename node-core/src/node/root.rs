@@ -33,9 +33,9 @@ impl Node {
     /// configuration that it had kept.
     pub(super) async fn end_after_a_restore(self: Arc<Self>) {
         if self.background.run_until_cancelled(self.config.restored()).await.is_some() {
-            let reason =
-                "the coordinators serve a cluster that was restored from this one".to_owned();
-            self.end_with(NodeError::Restart { reason });
+            let reason = "the coordinators serve a cluster that was restored from this one, and it lacks \
+                          all writes that this node has taken since its start";
+            self.end_with(NodeError::Restart { reason: reason.to_owned() });
         }
     }
 }

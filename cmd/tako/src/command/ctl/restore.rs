@@ -363,6 +363,10 @@ impl RestoreSummary<'_> {
         }
         println!("the new cluster has no backups, and its history of values starts anew");
         println!("start every process with the new store prefix as its store");
+        println!(
+            "start the coordinators first: until one answers, a node without --store serves the old cluster, and \
+             the new one will lack those writes"
+        );
     }
 }
 
