@@ -297,11 +297,13 @@ impl Healer {
     }
 }
 
-/// Shortens a text to the size that an answer allows.
+/// Shortens a text to the size that an answer allows. It cuts the middle, because a finding ends with its cure.
 pub(super) fn shortened(mut text: String) -> String {
+    const START_BYTES: usize = 70;
+    const END_BYTES: usize = SCRUB_TEXT_BYTES_MAX - START_BYTES - "…".len();
     if SCRUB_TEXT_BYTES_MAX < text.len() {
-        text.truncate(text.floor_char_boundary(SCRUB_TEXT_BYTES_MAX - 3));
-        text.push('…');
+        let end = text.ceil_char_boundary(text.len() - END_BYTES);
+        text.replace_range(text.floor_char_boundary(START_BYTES)..end, "…");
     }
     text
 }

@@ -64,6 +64,8 @@ fn a_scrub_reads_everything_and_ends_with_7_when_something_rotted() {
     let (code, found) = scrub(&cluster, &[]);
     assert_eq!(code, Some(7), "{found:#}");
     assert!(found["unreadable"].as_u64() > Some(0), "{found:#}");
+    let cure = ".sst); without an intact copy of its object, only a backup can restore it";
+    assert!(found.to_string().contains(cure), "{found:#}");
     // Soon after their start, the other replicas may scrub the damaged partitions too.
     wait_for("/cluster to show the damage", || {
         let shown = (1..=3)
