@@ -51,6 +51,11 @@ impl Plan {
     ) -> Result<Self, ImportError> {
         let mut table = Table::find(text, start, target)?;
         let Survey { names, profiles } = table.survey(text, target)?;
+        if target.rows == 0 {
+            let cure =
+                "if you sent it with curl, use --data-binary @FILE, because -d removes line ends";
+            target.note(format!("the file has a header, but no rows; {cure}"));
+        }
         let placed = target.place(&names, table.line)?;
         let known = placed
             .into_iter()

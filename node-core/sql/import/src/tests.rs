@@ -140,6 +140,13 @@ fn a_value_with_two_meanings_needs_an_option() {
 }
 
 #[test]
+fn a_file_that_has_lost_its_line_ends_gets_a_note() {
+    let (rows, notes) = load("", "title,priceDune,9.50Emma,7", "").expect("it loads");
+    assert_eq!(rows, json!([]));
+    assert!(notes.contains("no rows") && notes.contains("--data-binary"), "{notes}");
+}
+
+#[test]
 fn a_broken_file_is_refused_with_its_line() {
     for (schema, file, says) in [
         ("", "", "empty"),
