@@ -58,7 +58,7 @@ impl DataError {
             _ => ErrorKind::Internal,
         };
         let text = match status {
-            401 => "the server needs a valid token; give it by --token-file or TAKO_TOKEN".into(),
+            401 => "the server needs a valid token; give the token itself by TAKO_TOKEN, or its file by --token-file".into(),
             _ => shown(detail),
         };
         Self { kind, text, status: Some(status) }

@@ -8,7 +8,11 @@ mod unused;
 
 use std::ffi::OsString;
 
-use clap::{ArgMatches, Command, CommandFactory as _, FromArgMatches as _, parser::ValueSource};
+use clap::{
+    ArgMatches, Command, CommandFactory as _, FromArgMatches as _,
+    error::{ContextKind, ContextValue},
+    parser::ValueSource,
+};
 
 use crate::{arguments::Arguments, failure::Failure};
 
@@ -25,7 +29,8 @@ pub(crate) struct Given {
 
 /// Parses the command line. On an error or `--help`, it ends the process.
 pub(crate) fn parse(words: &[OsString]) -> (Arguments, Given) {
-    let mut matches = Arguments::command().get_matches_from(words);
+    let parsed = Arguments::command().try_get_matches_from(words);
+    let mut matches = parsed.unwrap_or_else(|error| suggest_ctl(error).exit());
     let mut given = Given::new(&matches);
     if given.has_flag("coordinator") && given.source("url") == Some(ValueSource::EnvVariable) {
         // The command line wins over a variable.
@@ -33,6 +38,18 @@ pub(crate) fn parse(words: &[OsString]) -> (Arguments, Given) {
         given = Given::new(&matches);
     }
     (Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()), given)
+}
+
+/// Lets the error for `tako status` suggest `tako ctl status`, and likewise for the other commands of `ctl`.
+fn suggest_ctl(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
+        && let Some(ctl) = Arguments::command().find_subcommand("ctl")
+        && ctl.find_subcommand(word).is_some()
+    {
+        let tip = format!("did you mean 'tako ctl {word}'?").into();
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+    }
+    error
 }
 
 fn without_url_variable(command: Command) -> Command {

@@ -81,16 +81,17 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
     Access::check(&entry).map_err(Failure::invalid)?;
     let json = serde_json::json!({ "token": token, "entry": entry });
     let text = match &args.file {
-        Some(path) => add_entry(path, &entry, Access::check).map(|()| token)?,
+        Some(path) => add_entry(path, &args.name, &entry, Access::check).map(|()| token)?,
         None => format!("{token}\n\n{entry}"),
     };
     args.format.print(&text, &json)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Adds an entry to a file, if `check` accepts the result.
+/// Adds an entry to a file, if its name is new and `check` accepts the result.
 fn add_entry(
     path: &Path,
+    name: &str,
     entry: &str,
     check: fn(&str) -> Result<(), String>,
 ) -> Result<(), Failure> {
@@ -100,8 +101,13 @@ fn add_entry(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
         Err(error) => return Err(Failure::invalid(format!("cannot read {shown}: {error}"))),
     };
+    if serde_yaml::from_str::<serde_yaml::Value>(&before).is_ok_and(|all| all.get(name).is_some()) {
+        return Err(Failure::invalid(format!(
+            "{shown} has an entry {name} already; choose another name, or remove that entry, which revokes it"
+        )));
+    }
     let end = if before.is_empty() || before.ends_with('\n') { "" } else { "\n" };
-    // The whole file is checked before the change, because the name may exist already.
+    // The whole file is checked before the change, because it may have errors already.
     check(&format!("{before}{end}{entry}"))
         .map_err(|error| Failure::invalid(format!("{shown}: {error}")))?;
     let mut options = OpenOptions::new();

@@ -50,6 +50,16 @@ fn a_node_is_attached_and_another_detached_while_clients_write() {
 }
 
 #[test]
+fn a_command_without_its_ctl_is_refused_with_the_whole_command() {
+    for (word, is_suggested) in [("status", true), ("nothing", false)] {
+        let done = tako(&[word]);
+        let said = String::from_utf8_lossy(&done.stderr);
+        assert_eq!(done.status.code(), Some(2), "{said}");
+        assert_eq!(said.contains(&format!("'tako ctl {word}'")), is_suggested, "{said}");
+    }
+}
+
+#[test]
 fn where_a_key_lives_and_who_has_which_share_is_told() {
     let cluster = started();
     let said = cluster.must_order(&["ctl", "locate", "a key", "b", "--output", "json"]);

@@ -106,7 +106,8 @@ fn keys_and_the_cluster_go_back_to_a_time() {
     assert_eq!(revert(&cluster, &["--at", &mistake, "--key", "a/new"]), counts(1, 0, 0, 0));
     assert_eq!(must_get(port, "a/new").as_deref(), Some("mistake"));
     let typo = command(&cluster, &["--at", &then, "--key", "a/nwe"]).output().expect("it runs");
-    assert!(String::from_utf8_lossy(&typo.stderr).contains("no key matches"), "{typo:?}");
+    let said = String::from_utf8_lossy(&typo.stderr);
+    assert!(said.contains("no key matches") && said.contains("needs --database"), "{said}");
     let said = cluster.must_order(&[
         "ctl",
         "revert",

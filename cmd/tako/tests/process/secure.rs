@@ -266,6 +266,7 @@ fn secrets_that_cannot_be_used_and_ports_without_are_refused_with_the_reason() {
     assert_eq!(made.status.code(), Some(4), "it is written over: {made:?}");
     let twice = tako(&["token", "root", "--scope", "read", "--file", &tokens]);
     assert_eq!(twice.status.code(), Some(2), "a name twice: {twice:?}");
+    assert!(String::from_utf8_lossy(&twice.stderr).contains("choose another name"), "{twice:?}");
 }
 
 #[test]

@@ -116,7 +116,7 @@ impl ShellServer {
         };
         let text = match &refusal.detail {
             _ if refusal.status == StatusCode::UNAUTHORIZED => {
-                "the server needs a valid token; give it by --token-file or TAKO_TOKEN".to_owned()
+                "the server needs a valid token; give the token itself by TAKO_TOKEN, or its file by --token-file".to_owned()
             }
             Some(detail) => printable(detail),
             None => format!("{} answered {}", self.url, refusal.status),

@@ -103,7 +103,7 @@ fn add_key(
     let issuer_in = |text: &str| serde_yaml::from_str::<Value>(text).ok()?.get(name).cloned();
     let before = fs::read(path).and_then(text_of).unwrap_or_default();
     let (Some(old), Some(new)) = (issuer_in(&before), issuer_in(entry)) else {
-        return add_entry(path, entry, Access::check_issuers);
+        return add_entry(path, name, entry, Access::check_issuers);
     };
     let wrong = |why: String| Failure::invalid(format!("{}: {why}", path.display()));
     let differs = |field: &&str| new.get(field).is_some_and(|it| Some(it) != old.get(field));

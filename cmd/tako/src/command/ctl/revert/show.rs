@@ -139,7 +139,7 @@ impl<'a> Shown<'a> {
                 &self.order.values,
                 report.values,
                 "key",
-                ". The history may lack a value that existed only for seconds",
+                ". A database needs --database. The history may lack a value that existed only for seconds",
             ),
             (
                 &self.order.segments,
