@@ -176,10 +176,7 @@ async fn a_bad_record_that_does_not_say_its_version_is_replaced_by_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_rotted_in_the_store_is_found_although_it_is_cached_and_the_rest_is_read() {
     let cluster = Cluster::started(&one_partition(1), &["n1"]).await;
-    // Random text, because tables are compressed.
-    let sign = |n: u32| char::from(b'0' + (n.wrapping_mul(n ^ 0x9e37_79b9) >> 26) as u8);
-    let value: String = (0..1_000).map(sign).collect();
-    cluster.fill("n1", 300, &value).await;
+    cluster.fill("n1", 300, &random_text()).await;
     step(cluster.node("n1")).await;
     let engine = cluster.node("n1").replica.engine().clone();
     for n in 0..300 {
@@ -223,7 +220,42 @@ async fn a_report_of_damage_ends_after_a_clean_scrub_by_another_replica() {
     assert_eq!(n1.healer.report().findings, [""; 0]);
 }
 
-/// Changes a byte in the middle of the only table.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merged_table_is_scrubbed_before_a_step_shows_it() {
+    let cluster = Cluster::started(&one_partition(1), &["n1"]).await;
+    let n1 = cluster.node("n1");
+    cluster.fill("n1", 300, &random_text()).await;
+    step(n1).await;
+    cluster.fill("n1", 3, "again").await;
+    step(n1).await;
+    let engine = n1.replica.engine();
+    let (shown, now) = (engine.step(P), engine.clock().now_micros());
+    let mut writer = engine.snapshots().writer(P).await.expect("a writer");
+    assert!(!writer.erase(now));
+    while writer.maintain().await.expect("merged").running {}
+    assert!(writer.erase(now));
+    writer.close().await;
+    let sound = scrub(n1).await;
+    assert_eq!((sound.records, sound.unreadable), (300, 0), "{sound:?}");
+
+    flip_a_byte_of_a_table(&cluster).await;
+    let found = scrub(n1).await;
+    assert_eq!((engine.step(P), found.records), (shown, 300), "the view's tables are intact");
+    assert!(found.unreadable > 0, "{found:?}");
+    assert_eq!(engine.findings().damages().len(), 1);
+
+    flip_a_byte_of_a_table(&cluster).await;
+    assert_eq!(scrub(n1).await.unreadable, 0);
+    assert!(engine.findings().damages().is_empty());
+}
+
+/// A value that compression does not shorten much.
+fn random_text() -> String {
+    let sign = |n: u32| char::from(b'0' + (n.wrapping_mul(n ^ 0x9e37_79b9) >> 26) as u8);
+    (0..1_000).map(sign).collect()
+}
+
+/// Changes a byte in the middle of the newest table.
 async fn flip_a_byte_of_a_table(cluster: &Cluster) {
     use futures::TryStreamExt as _;
     use object_store::{ObjectStore as _, ObjectStoreExt as _};
@@ -232,7 +264,7 @@ async fn flip_a_byte_of_a_table(cluster: &Cluster) {
     let table = objects
         .iter()
         .filter(|object| object.location.as_ref().contains("/compacted/"))
-        .max_by_key(|object| object.size)
+        .max_by_key(|object| object.last_modified)
         .expect("a table");
     let bytes = store.get(&table.location).await.expect("there").bytes().await.expect("read");
     let mut bytes = bytes.to_vec();

@@ -18,7 +18,9 @@ use tako_types::{PartitionId, limits::STORE_DEADLINE};
 
 use crate::{
     Checkpoint, PartitionReader, SnapshotError, Snapshots,
-    snapshots::{Shared, opening},
+    damaged_manifests::{Newest, intact_manifest},
+    snapshots::{Shared, bounded, opening},
+    survey::table_names,
 };
 
 /// The id of a [`Checkpoint`] that does not exist in the store. No UUID that SlateDB draws has this value.
@@ -32,6 +34,27 @@ impl Snapshots {
     ) -> std::result::Result<Option<PartitionReader>, SnapshotError> {
         let Some(latest) = self.shared.latest_manifest(p).await? else { return Ok(None) };
         self.reader_at(p, Checkpoint { id: UNHELD, manifest: latest.id() }).await.map(Some)
+    }
+
+    /// The newest state, if a compaction has replaced tables of `shown` in it. Backups and starting nodes use the merged
+    /// tables at once, but views only after the next step. Nothing keeps the files of the returned state.
+    ///
+    /// Cost: a LIST and two GET.
+    ///
+    /// # Errors
+    /// [`SnapshotError`] if the store fails. A damaged or missing manifest gives `None`.
+    pub async fn merged_since(
+        &self,
+        p: PartitionId,
+        shown: Checkpoint,
+    ) -> std::result::Result<Option<Checkpoint>, SnapshotError> {
+        let Newest::Intact(Some(newest)) = self.shared.newest_manifest(p).await? else {
+            return Ok(None);
+        };
+        let admin = self.shared.admin(p);
+        let shown = bounded(STORE_DEADLINE, intact_manifest(&admin, shown.manifest)).await?;
+        let is_merged = shown.is_some_and(|it| !table_names(&it).is_subset(&table_names(&newest)));
+        Ok(is_merged.then(|| Checkpoint { id: UNHELD, manifest: newest.id() }))
     }
 }
 

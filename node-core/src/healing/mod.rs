@@ -8,7 +8,7 @@
 //!                           └► orphans: unused files in the store (by hand only)
 //! ```
 //! In reading order: [`schedule`] and [`read_rate`] (when and how fast, pure) · [`healer`] (the
-//! owner) · [`pass`] (a partition's snapshot) · [`mend`] (a bad record) · [`unrepaired`] · [`journal`] ·
+//! owner) · [`pass`] (a partition's snapshot) · [`pages`] · [`mend`] (a bad record) · [`unrepaired`] · [`journal`] ·
 //! [`orphans`] · [`stored_segments`] (heads without their pages). [`segments`] mends segments after a loss, for
 //! refills and steps.
 //!
@@ -24,6 +24,7 @@ mod journal;
 mod mend;
 mod orphans;
 mod overdue;
+mod pages;
 mod pass;
 mod read_rate;
 mod schedule;

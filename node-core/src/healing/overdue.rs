@@ -18,7 +18,7 @@ pub(super) const AFTER_START: Duration = Duration::from_secs(5);
 const NOTE_EVERY_MAX: Duration = Duration::from_secs(600);
 const FIRST_NOTE_AFTER: Duration = Duration::from_secs(10);
 /// An overdue pass gets this time instead of a turn's, so it reads as fast as a pass in the background may.
-const OVERDUE_SLOT: Duration = Duration::from_secs(1);
+pub(super) const OVERDUE_SLOT: Duration = Duration::from_secs(1);
 
 /// The note of a pass that has left damage. The next process scrubs again, and so reports it again.
 const DAMAGED: ScrubNote = ScrubNote { micros: 0, after: None };

@@ -10,23 +10,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tako_flatbuf::{PartitionScrub, Record, Request, Response};
-use tako_snapshot::{NeededBy, PartitionScan, ScannedPage, SnapshotError};
+use tako_snapshot::{Checkpoint, NeededBy, ScannedPage, SnapshotError, Unreadable};
 use tako_types::{
-    Kind, NAMESPACE_PARTS, PartitionId, StepNumber, StoredKey, Version,
-    limits::{CALL_DEADLINE, HEALING_PAGE_BYTES, TAIL_ENTRIES_MAX},
+    Kind, NAMESPACE_PARTS, PartitionId, StepNumber, StoredKey, Version, limits::CALL_DEADLINE,
 };
-use tokio::time::{Instant, sleep};
 
 use super::{
-    Healer, overdue::Noting, read_rate::ReadRate, schedule::ScrubPart, stored_segments::PartsRead,
+    Healer,
+    overdue::{Noting, OVERDUE_SLOT},
+    pages::{Pages, Stopped},
+    schedule::ScrubPart,
+    stored_segments::PartsRead,
 };
 
-/// Wait if the store does not answer; it doubles up to the maximum.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(60);
-/// Times that the snapshot of one page may be deleted during the read, before its files are
-/// reported missing.
-const GONE_MAX: u32 = 3;
 /// Segments whose parts are judged at the same time.
 const JUDGED_AT_ONCE: usize = 8;
 
@@ -75,13 +71,9 @@ impl Healer {
         let whole = match &view.reader {
             None => true,
             Some(reader) => {
-                let mut scan = self.engine.snapshots().scan(p, reader.checkpoint());
-                if let Some(after) = after {
-                    scan.skip_to(after);
-                }
-                let step = view.meta.step;
+                let (checkpoint, step) = (reader.checkpoint(), view.meta.step);
                 drop(view);
-                self.read_all(p, scan, step, slot).await
+                self.read_all(p, checkpoint, step, slot, after).await.is_ok()
             }
         };
         let ended_micros = self.engine.clock().now_micros();
@@ -135,89 +127,94 @@ impl Healer {
         Ok(())
     }
 
-    fn count(&self, p: PartitionId, change: impl FnOnce(&mut PartitionScrub)) {
+    pub(super) fn count(&self, p: PartitionId, change: impl FnOnce(&mut PartitionScrub)) {
         if let Some(report) = self.state.lock().partitions.get_mut(&p) {
             change(report);
         }
     }
 
-    /// Returns `false` if the pass was stopped early.
+    /// Reads the manifests, the rows of a step, and the tables that a compaction has merged from them.
     async fn read_all(
         &self,
         p: PartitionId,
-        mut scan: PartitionScan,
-        mut step: StepNumber,
+        checkpoint: Checkpoint,
+        step: StepNumber,
         slot: Option<Duration>,
-    ) -> bool {
-        let mut again_after = AGAIN_AFTER;
-        let (mut gone, mut read) = (0, PartsRead::default());
-        let (mut noting, mut has_checked_manifests) = (Noting::new(), false);
-        loop {
-            let began = Instant::now();
-            let next = async {
-                if !has_checked_manifests {
-                    self.check_manifests(p, step).await?;
-                    has_checked_manifests = true;
-                }
-                scan.page(TAIL_ENTRIES_MAX, HEALING_PAGE_BYTES).await
-            };
-            match next.await {
-                Ok(page) => {
-                    (gone, again_after) = (0, AGAIN_AFTER);
-                    let (more, bytes) = (page.more, page.bytes);
-                    let total_bytes = scan.total_bytes();
-                    self.count(p, |report| report.total_bytes = total_bytes);
-                    self.examine(p, step, page, &mut read).await;
-                    if !more || noting.is_due() {
-                        self.note_scrub(p, scan.position().filter(|_| more)).await;
-                    }
-                    if !more {
-                        let torn = self.report_torn(p, &read).await;
-                        self.count(p, |report| report.bad += torn);
-                        return true;
-                    }
-                    let hurry = slot.is_none() || self.has_orders();
-                    let read_rate = match slot {
-                        Some(slot) if !hurry => ReadRate::background(total_bytes, slot),
-                        _ => ReadRate::by_hand(),
-                    };
-                    sleep(read_rate.pause(bytes, began.elapsed())).await;
-                }
-                Err(SnapshotError::Gone) if gone < GONE_MAX => {
-                    gone += 1;
-                    match self.engine.snapshots().reader_latest(p).await {
-                        Ok(Some(newest)) => {
-                            step = newest.meta().step;
-                            scan.move_to(newest.checkpoint());
-                        }
-                        Ok(None) | Err(_) => sleep(again_after).await,
-                    }
-                }
-                Err(SnapshotError::Gone) => {
-                    self.count(p, |report| report.unreadable += 1);
-                    self.find(format!(
-                        "partition {p}: files of its newest snapshot are missing in the store; put them \
-                         back, or restore a backup that passes `verify`"
-                    ));
-                    return false;
-                }
-                Err(error @ SnapshotError::Memory { .. }) => {
-                    self.find(format!("partition {p} was not scrubbed: {error}"));
-                    return false;
-                }
-                Err(error) => {
-                    tracing::warn!(partition = p.0, "scrub waits for the store: {error}");
-                    sleep(again_after).await;
-                    again_after = (again_after * 2).min(AGAIN_AFTER_MAX);
-                }
-            }
-            let current = self.replica_client().config.current();
-            let held = current.placement(p).holders.contains(self.engine.node());
-            let wanted = slot.is_none() || current.config.active_deployment().background_healing;
-            if !held || !wanted {
-                return false;
-            }
+        after: Option<Bytes>,
+    ) -> Result<(), Stopped> {
+        let snapshots = self.engine.snapshots();
+        let mut pages = Pages::new(self, p, snapshots.scan(p, checkpoint), step, slot);
+        if let Some(after) = after {
+            pages.scan.skip_to(after);
         }
+        let merged = loop {
+            let step = pages.step;
+            let checked = async {
+                let merged = snapshots.merged_since(p, checkpoint).await?;
+                self.check_manifests(p, step).await.map(|()| merged)
+            };
+            match checked.await {
+                Ok(merged) => break merged,
+                Err(error) => pages.prepare_retry(error).await?,
+            }
+        };
+        let is_readable = self.read_rows(p, pages).await?;
+        // Both states may have the damaged table, which would then be counted twice.
+        if let Some(merged) = merged.filter(|_| is_readable) {
+            // The rows have used up the turn.
+            let slot = slot.and(Some(OVERDUE_SLOT));
+            self.read_blocks(p, Pages::new(self, p, snapshots.scan(p, merged), step, slot)).await?;
+        }
+        self.note_scrub(p, None).await;
+        Ok(())
+    }
+
+    /// Examines each row. Returns true if all blocks were readable.
+    async fn read_rows(&self, p: PartitionId, mut pages: Pages<'_>) -> Result<bool, Stopped> {
+        let (mut read, mut noting, mut is_readable) = (PartsRead::default(), Noting::new(), true);
+        loop {
+            let page = pages.next().await?;
+            let (more, bytes) = (page.more, page.bytes);
+            is_readable &= page.unreadable.is_none();
+            self.count(p, |report| report.total_bytes = pages.scan.total_bytes());
+            self.examine(p, pages.step, page, &mut read).await;
+            if !more {
+                let torn = self.report_torn(p, &read).await;
+                self.count(p, |report| report.bad += torn);
+                return Ok(is_readable);
+            }
+            if noting.is_due() {
+                self.note_scrub(p, pages.scan.position()).await;
+            }
+            pages.pause(bytes).await?;
+        }
+    }
+
+    /// Checks only the blocks of a state whose rows were examined in other tables.
+    async fn read_blocks(&self, p: PartitionId, mut pages: Pages<'_>) -> Result<(), Stopped> {
+        loop {
+            let ScannedPage { unreadable, more, bytes, .. } = pages.next().await?;
+            if let Some(unreadable) = unreadable {
+                self.report_unreadable(p, &unreadable);
+            }
+            if !more {
+                return Ok(());
+            }
+            pages.pause(bytes).await?;
+        }
+    }
+
+    fn report_unreadable(&self, p: PartitionId, unreadable: &Unreadable) {
+        self.count(p, |report| report.unreadable += 1);
+        let after = unreadable.after.as_deref().map_or_else(
+            || "its beginning".to_owned(),
+            |key| format!("key {:016x}", xxhash_rust::xxh3::xxh3_64(key)),
+        );
+        self.find(format!(
+            "partition {p}: a block after {after} cannot be read ({}); without an intact copy of its object, only a \
+             backup can restore it",
+            unreadable.what
+        ));
     }
 
     async fn examine(
@@ -246,21 +243,12 @@ impl Healer {
             report.records += row_count;
             report.bytes += page.bytes;
             report.bad += bad_count;
-            report.unreadable += u64::from(page.unreadable.is_some());
         });
         for what in page.bad_own_rows {
             self.find(format!("partition {p}: {what}"));
         }
         if let Some(unreadable) = page.unreadable {
-            let after = unreadable.after.as_deref().map_or_else(
-                || "its beginning".to_owned(),
-                |key| format!("key {:016x}", xxhash_rust::xxh3::xxh3_64(key)),
-            );
-            self.find(format!(
-                "partition {p}: a block after {after} cannot be read ({}); without an intact copy of its object, only a \
-                 backup can restore it",
-                unreadable.what
-            ));
+            self.report_unreadable(p, &unreadable);
         }
         for row in bad {
             self.on_bad_row(p, row).await;
