@@ -39,7 +39,9 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
 fn run() -> io::Result<()> {
     // If the machine runs out of memory, the system ends this process first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    ignore_stop_signals();
+    ignore_signals_for_the_node();
+    #[cfg(target_os = "linux")]
+    end_with_the_node()?;
     set_memory_limit(MEMORY_BYTES);
     let stream = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // The node has logged what this system lacks.
@@ -50,11 +52,37 @@ fn run() -> io::Result<()> {
 /// systemd may signal all processes of a unit, but a node that stops still needs this one for its open transactions. It
 /// ends when the node closes its connection.
 #[allow(unsafe_code, reason = "the standard library cannot ignore a signal")]
-fn ignore_stop_signals() {
-    for number in [libc::SIGTERM, libc::SIGINT] {
+fn ignore_signals_for_the_node() {
+    for number in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGUSR1] {
         // SAFETY: no handler is installed, so no code runs in the context of a signal.
         unsafe { libc::signal(number, libc::SIG_IGN) };
     }
+}
+
+/// Ends this process when its node dies. A running script does not notice the closed connection, and some end only
+/// because the node kills them.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "the standard library cannot handle a signal")]
+fn end_with_the_node() -> io::Result<()> {
+    use std::{
+        os::unix::process::parent_id,
+        sync::atomic::{AtomicU32, Ordering},
+    };
+
+    use rustix::process::{Signal, set_parent_process_death_signal};
+
+    static NODE: AtomicU32 = AtomicU32::new(0);
+    extern "C" fn end_if_orphaned(_: libc::c_int) {
+        if parent_id() != NODE.load(Ordering::Relaxed) {
+            // SAFETY: it runs no further code of this process.
+            unsafe { libc::_exit(1) }
+        }
+    }
+    NODE.store(parent_id(), Ordering::Relaxed);
+    // SAFETY: the handler calls only `getppid` and `_exit`, which are safe in the context of a signal.
+    unsafe { libc::signal(libc::SIGHUP, end_if_orphaned as *const () as libc::sighandler_t) };
+    // SIGKILL would be wrong: Linux also sends the signal if only the thread that started this process ends.
+    Ok(set_parent_process_death_signal(Some(Signal::HUP))?)
 }
 
 /// The settings by which a node starts these processes: about one for each thread that serves requests.

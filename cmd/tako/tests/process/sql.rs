@@ -395,6 +395,45 @@ fn an_idle_sql_process_that_is_killed_fails_no_script() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_busy_sql_process_ends_with_its_node() {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    use crate::support::{children, lives};
+
+    /// Stops the process if the test fails.
+    struct Busy(Pid);
+    impl Drop for Busy {
+        fn drop(&mut self) {
+            let _ = lives(self.0).then(|| kill_process(self.0, Signal::KILL));
+        }
+    }
+    let user_ticks = |pid: &Pid| -> Option<u64> {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+        stat.split(' ').nth(13)?.parse().ok()
+    };
+
+    let cluster = Cluster::started(1);
+    let (port, node) = (cluster.nodes[0].0, cluster.pid("n1").expect("it runs"));
+    must_run(port, "s", "", "CREATE TABLE t (x)");
+    // The kernel also sends this signal if only the thread that started a process has ended.
+    let idle = children(node);
+    idle.iter().for_each(|pid| kill_process(*pid, Signal::HUP).expect("sent"));
+    must_run(port, "s", "", "INSERT INTO t VALUES (1)");
+    let have_survived = !idle.is_empty() && idle.into_iter().all(lives);
+
+    // SQLite cannot interrupt one call of a function, so only the node would end this script.
+    let endless = "SELECT instr(hex(zeroblob(4000000)), hex(zeroblob(2000000)) || 'x')";
+    thread::spawn(move || http("POST", port, "/sql/s", endless.as_bytes()));
+    let busy = wait_for("a busy process", || {
+        children(node).into_iter().find(|pid| Some(50) < user_ticks(pid)).map(Busy)
+    });
+    cluster.kill("n1");
+    wait_for("the end of the busy process", || (!lives(busy.0)).then_some(()));
+    assert!(have_survived);
+}
+
+#[test]
 fn a_segment_with_a_long_name_in_any_script_is_promoted() {
     let cluster = Cluster::started(1);
     let id = "%E8%9B%B8".repeat(66);

@@ -417,3 +417,14 @@ impl Drop for Cluster {
         self.by_hand.clear();
     }
 }
+
+/// The SQL processes of a node.
+pub(crate) fn children(node: Pid) -> Vec<Pid> {
+    let threads = fs::read_dir(format!("/proc/{}/task", node.as_raw_nonzero()))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let all: String =
+        threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok()).collect();
+    all.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
+}

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
 };
@@ -10,7 +9,7 @@ use std::{
 use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, free_port, http, lives, must_be_ready, signal, wait_for};
+use crate::support::{Cluster, children, free_port, http, lives, must_be_ready, signal, wait_for};
 
 /// After these codes, a transaction has stored nothing and never will.
 const FINAL: [&str; 4] =
@@ -65,17 +64,6 @@ impl<'a> Stream<'a> {
         };
         (0..4).map(|_| self.run(sql)).find(is_sure).map(Result::unwrap_or_default)
     }
-}
-
-/// The SQL processes of a node.
-fn children(node: Pid) -> Vec<Pid> {
-    let threads = fs::read_dir(format!("/proc/{}/task", node.as_raw_nonzero()))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let all: String =
-        threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok()).collect();
-    all.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
 }
 
 /// Moves money, and notes `number`. Returns `Some(false)` if that surely was not stored, and `None` if it is unknown.

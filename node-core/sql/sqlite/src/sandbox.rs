@@ -76,6 +76,7 @@ mod filters {
         libc::SYS_getcpu,
         libc::SYS_getcwd,
         libc::SYS_getpid,
+        libc::SYS_getppid,
         libc::SYS_getrusage,
         libc::SYS_gettid,
         libc::SYS_rt_sigaction,
