@@ -307,12 +307,15 @@ impl Copies {
         let Place::Folder(folder, _) = &self.place else { return };
         let bytes = payload.content_length() as u64;
         let Ok(turn) = self.keeping.clone().try_acquire_owned() else { return };
-        if self.is_paused() || !self.make_room(bytes, 0) {
+        if self.is_paused() {
             return;
         }
         let (copies, folder, table) = (self.clone(), folder.clone(), table.to_owned());
         tokio::task::spawn_blocking(move || {
             let _turn = turn;
+            if !copies.make_room(bytes, 0) {
+                return;
+            }
             let written = Part::new(&folder, &table).and_then(|part| {
                 part.write(&payload, 0)?;
                 part.finish()

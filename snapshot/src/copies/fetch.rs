@@ -100,9 +100,9 @@ impl Copies {
         }
     }
 
-    async fn take(&self, store: &Arc<dyn ObjectStore>, wanted: Wanted) {
+    async fn take(self: &Arc<Self>, store: &Arc<dyn ObjectStore>, wanted: Wanted) {
         let Wanted { table, location, bytes, reads } = wanted;
-        if self.file(&table).is_some() || self.is_paused() || !self.make_room(bytes, reads) {
+        if self.file(&table).is_some() || self.is_paused() || !self.await_room(bytes, reads).await {
             return;
         }
         let taken = match &self.place {

@@ -1,8 +1,12 @@
 //! Room for copies: how many bytes they may take, and which ones are deleted first.
 
-use std::{path::Path, sync::atomic::Ordering};
+use std::{
+    path::Path,
+    sync::{Arc, atomic::Ordering},
+};
 
 use rustix::process::{Resource, getrlimit};
+use tokio::task::spawn_blocking;
 
 use super::{Copies, Place, file::TableFile};
 use crate::hybrid::Hybrid;
@@ -55,7 +59,7 @@ impl Copies {
     }
 
     /// Makes room for a table of `bytes` that was read `reads` times, by deleting copies that are unused or
-    /// read far less. Deletes nothing and returns `false` if that does not free enough.
+    /// read far less. Deletes nothing and returns `false` if that does not free enough. Blocking.
     pub(super) fn make_room(&self, bytes: u64, reads: u32) -> bool {
         let bytes_max = self.bytes_max();
         let lacking = self.bytes().saturating_add(bytes).saturating_sub(bytes_max);
@@ -66,7 +70,13 @@ impl Copies {
         bytes <= bytes_max && self.let_go(lacking, gives_way)
     }
 
-    /// Deletes the least-read copies while all copies together take more than they may.
+    /// [`Self::make_room`] for async tasks. Deleting a copy can take a second for each GB.
+    pub(super) async fn await_room(self: &Arc<Self>, bytes: u64, reads: u32) -> bool {
+        let copies = self.clone();
+        spawn_blocking(move || copies.make_room(bytes, reads)).await.unwrap_or(false)
+    }
+
+    /// Deletes the least-read copies while all copies together take more than they may. Blocking.
     pub(super) fn shrink(&self) {
         self.let_go(self.bytes().saturating_sub(self.bytes_max()), |_| true);
     }

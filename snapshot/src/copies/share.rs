@@ -118,9 +118,10 @@ impl Copies {
         }
     }
 
-    async fn resize(&self, hybrid: &Hybrid, bytes: u64) -> std::io::Result<()> {
+    async fn resize(self: &Arc<Self>, hybrid: &Hybrid, bytes: u64) -> std::io::Result<()> {
         self.promised.store(bytes, Ordering::Relaxed);
-        self.shrink();
+        let copies = self.clone();
+        tokio::task::spawn_blocking(move || copies.shrink()).await?;
         hybrid.resize(bytes).await?;
         if SMALL_BYTES_MAX < bytes {
             info!(
@@ -132,7 +133,7 @@ impl Copies {
     }
 
     /// Deletes the hybrid cache after a disk error, and waits until it may be tried again.
-    async fn go_without(&self, hybrid: &Hybrid, error: &str) {
+    async fn go_without(self: &Arc<Self>, hybrid: &Hybrid, error: &str) {
         self.failures.fetch_add(1, Ordering::Relaxed);
         warn!(
             error,

@@ -33,6 +33,23 @@ fn a_copy_gives_way_only_to_what_is_read_much_more() {
 }
 
 #[test]
+fn the_task_that_stores_a_table_leaves_deletions_to_another_thread() {
+    let (folder, copies) = with_room_for(1);
+    assert!(take(&copies, folder.path(), "old", 0));
+    copies.file("old").expect("a copy").unused.store(1, Ordering::Relaxed);
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
+    runtime.expect("a runtime").block_on(async {
+        let (gate, closed) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || closed.recv());
+        copies.keep("new", vec![7; TABLE_BYTES as usize].into());
+        assert!(copies.file("old").is_some());
+        drop(gate);
+        tokio::task::spawn_blocking(|| ()).await.expect("the thread has done all earlier work");
+    });
+    assert!(copies.file("old").is_none() && copies.file("new").is_some());
+}
+
+#[test]
 fn a_few_reads_replace_no_copy_because_they_may_be_chance() {
     let (folder, copies) = with_room_for(1);
     assert!(take(&copies, folder.path(), "a", 0));

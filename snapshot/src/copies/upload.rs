@@ -34,7 +34,7 @@ impl CopiedUpload {
             written.await.map_err(io::Error::other)??;
         }
         // The size is known only now, so make room afterwards.
-        if self.copies.make_room(self.bytes, 0) {
+        if self.copies.await_room(self.bytes, 0).await {
             self.copies.add(&self.table, self.part.finish()?);
         }
         Ok(())
