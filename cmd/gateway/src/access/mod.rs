@@ -98,6 +98,8 @@ pub(crate) enum Refusal {
     Scope(Scope),
     /// The token does not cover this key.
     Key,
+    /// The token's prefixes do not cover the id of this database.
+    Id,
     /// The token exceeds its rate; the client may retry after this time.
     Rate(Duration),
 }
@@ -112,6 +114,11 @@ impl std::fmt::Display for Refusal {
             ),
             Self::Scope(scope) => write!(f, "the token lacks the scope `{}`", scope.as_str()),
             Self::Key => f.write_str("the token is for other keys"),
+            Self::Id => write!(
+                f,
+                "{}; check the database's name, and that a driver's URL has its final slash",
+                Self::Key
+            ),
             Self::Rate(_) => f.write_str("the token makes more requests than it may"),
         }
     }
@@ -340,6 +347,7 @@ impl Grant {
     /// Checks that the token has `scope` for SQL on the database with exactly this id.
     pub(crate) fn may_use(&self, scope: Scope, id: &[u8]) -> Result<(), Refusal> {
         match &self.token {
+            Shown::OfFile(token) if token.has(scope) && !token.covers(id) => Err(Refusal::Id),
             Shown::OfFile(_) => self.may_touch(scope, id),
             Shown::Signed(token) if token.database.as_bytes() != id => Err(Refusal::Database),
             Shown::Signed(token) if !token.has(scope) => Err(Refusal::Scope(scope)),

@@ -33,6 +33,8 @@ fn a_token_may_what_its_scopes_and_prefixes_say_and_nothing_else() {
     let (shop, eye, root) = (grant("s"), grant("e"), grant("r"));
     assert_eq!(shop.may_touch(Scope::Write, b"cart/1"), Ok(()));
     assert_eq!(shop.may_touch(Scope::Read, b"cart"), Err(Refusal::Key));
+    let refusal = shop.may_use(Scope::Read, b"cart").expect_err("another database").to_string();
+    assert!(refusal.contains("final slash"), "{refusal}");
     assert_eq!(shop.may_list(b"user/7"), Ok(()));
     assert_eq!(shop.may_list(b""), Err(Refusal::Key));
     assert_eq!(shop.may(Scope::Monitor), Err(Refusal::Scope(Scope::Monitor)));
