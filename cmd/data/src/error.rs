@@ -8,6 +8,9 @@ use crate::text::{shown, shown_path};
 
 pub(crate) type Result<T> = std::result::Result<T, DataError>;
 
+/// The text that commands show for the status 401.
+pub const NEEDS_TOKEN: &str = "the server needs a valid token; give the token itself by TAKO_TOKEN, or its file by --token-file";
+
 /// The reason why a command for data failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
@@ -58,7 +61,7 @@ impl DataError {
             _ => ErrorKind::Internal,
         };
         let text = match status {
-            401 => "the server needs a valid token; give the token itself by TAKO_TOKEN, or its file by --token-file".into(),
+            401 => NEEDS_TOKEN.into(),
             _ => shown(detail),
         };
         Self { kind, text, status: Some(status) }

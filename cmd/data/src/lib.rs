@@ -24,7 +24,10 @@ mod values;
 
 use clap::Subcommand;
 
-pub use self::{error::DataError, text::quoted};
+pub use self::{
+    error::{DataError, NEEDS_TOKEN},
+    text::quoted,
+};
 
 /// A command for data, with its arguments.
 #[derive(Debug, Subcommand)]

@@ -115,9 +115,7 @@ impl ShellServer {
             _ => ErrorKind::Internal,
         };
         let text = match &refusal.detail {
-            _ if refusal.status == StatusCode::UNAUTHORIZED => {
-                "the server needs a valid token; give the token itself by TAKO_TOKEN, or its file by --token-file".to_owned()
-            }
+            _ if refusal.status == StatusCode::UNAUTHORIZED => tako_data::NEEDS_TOKEN.to_owned(),
             Some(detail) => printable(detail),
             None => format!("{} answered {}", self.url, refusal.status),
         };
