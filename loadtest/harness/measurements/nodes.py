@@ -1,7 +1,8 @@
 """Reads and writes of clusters with more and more nodes, each of which gets the same small share of a core.
 
 A node that has used its share of a tenth of a second is suspended for the rest of it, as in a container
-with a limit. The proxy and the load generator are not limited. Every answer is verified.
+with a limit. The proxy and the load generator are not limited. Every answer is verified. The sizes take turns,
+and each round has new clusters.
 """
 
 import contextlib
@@ -19,7 +20,7 @@ from harness.cluster import Cluster, deployment, numbered_nodes
 from harness.load import Bench
 from harness.workspace import Workspace
 
-TINY = ["--counts 3 4 --share 0.5 --seconds 1 --clients 2"]
+TINY = ["--counts 3 4 --share 0.5 --seconds 1 --clients 2 --rounds 2"]
 PERIOD_SECONDS = 0.1
 READ_SHARES = {"reads": 1, "writes": 0}
 
@@ -30,6 +31,7 @@ class Options:
     share: Annotated[float, "the part of a core that each node gets"] = 0.03
     clients: Annotated[int, "number of connections for each node"] = 32
     seconds: Annotated[int, "time for each load"] = 10
+    rounds: Annotated[int, "number of rounds"] = 5
 
 
 def ration(pids: Sequence[int], share: float, ended: threading.Event) -> None:
@@ -65,10 +67,10 @@ def limited(pids: Sequence[int], share: float) -> Iterator[None]:
     rationing.result()
 
 
-def rates_of(workspace: Workspace, count: int, options: Options) -> dict[str, float]:
+def measure_cluster(workspace: Workspace, count: int, options: Options) -> None:
     nodes = numbered_nodes(range(1, count + 1))
     layout = {"deployments": {"d": deployment(*([node] for node in nodes), buckets_per_key=3)}}
-    cluster, rates = Cluster(workspace, layout, nodes=nodes), dict[str, float]()
+    cluster = Cluster(workspace, layout, nodes=nodes)
     pids = [cluster.pid(node.id) for node in nodes]
     for kind, read_share in READ_SHARES.items():
         load = ["--keys", 2000, "--value-size", "1KiB", "--prefix", kind, "--read-share", read_share]
@@ -80,19 +82,18 @@ def rates_of(workspace: Workspace, count: int, options: Options) -> dict[str, fl
             target = bench.finish()
         given = options.share * (time.monotonic() - begun)
         used = [(system.processor_seconds(pid) - it) / given for pid, it in zip(pids, before, strict=True)]
-        rates[kind] = target[kind]["rate_per_second"]
-        workspace.figures.note(f"{kind}: {count}", rate=rates[kind], errors=sum(target["errors"].values()))
+        rate = target[kind]["rate_per_second"]
+        workspace.figures.note(f"{kind}: {count}", rate=rate, errors=sum(target["errors"].values()))
         shares = f"nodes used {min(used):.0%} to {max(used):.0%} of their shares"
-        print(f"{count} nodes: {rates[kind]:.0f} {kind} a second; {shares}; errors: {target['errors']}")
-    return rates
+        print(f"{count} nodes: {rate:.0f} {kind} a second; {shares}; errors: {target['errors']}")
 
 
 def measure(workspace: Workspace, options: Options) -> None:
-    rates = dict[int, dict[str, float]]()
-    for count in options.counts:
-        with workspace.inner() as part:
-            rates[count] = rates_of(part, count, options)
+    for _ in range(options.rounds):
+        for count in options.counts:
+            with workspace.inner() as part:
+                measure_cluster(part, count, options)
     fewest, *others = options.counts
     for count in others:
-        gains = (f"{kind} {rates[count][kind] / rates[fewest][kind]:.2f}" for kind in READ_SHARES)
-        print(f"{count} nodes over {fewest}: {', '.join(gains)}")
+        gains = {it: workspace.figures.ratio(f"{it}: {count}", f"{it}: {fewest}") for it in READ_SHARES}
+        print(f"{count} nodes over {fewest}:", ", ".join(f"{kind} {it:.2f}" for kind, it in gains.items()))

@@ -65,7 +65,7 @@ def nodes(figures: Figures) -> Blocks:
         kind: [figures.ratio(f"{kind}: {it}", f"{kind}: {counts[0]}") for it in counts] for kind in kinds
     }
     reads, writes = ([figures.median(f"{kind}: {it}", "rate") for it in counts] for kind in kinds)
-    failed = [sum(figures.median(f"{kind}: {it}", "errors") for kind in kinds) for it in counts]
+    failed = [sum(sum(figures.subjects[f"{kind}: {it}"]["errors"]) for kind in kinds) for it in counts]
     titles = ["nodes", "reads per second", "growth", "writes per second", "growth", "failed"]
     rows = zip(counts, reads, gains["reads"], writes, gains["writes"], failed, strict=True)
     chart = charts.growth(

@@ -92,9 +92,9 @@ SECTIONS = [
     Section("recovery", 1.5, of_faults.recovery, {"refill --rounds 2": ONCE}, ["wrk", "minio"]),
     Section(
         "nodes",
-        1.5,
+        6,
         of_values.nodes,
-        {"nodes --seconds 6": "--counts 3 4 --share 0.5 --seconds 1 --clients 2"},
+        {"nodes --seconds 6 --rounds 5": "--counts 3 4 --share 0.5 --seconds 1 --clients 2 --rounds 1"},
     ),
     Section(
         "one-node",
