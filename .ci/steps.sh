@@ -2,8 +2,7 @@
 # The steps of .ci/run, in their order. A step's kind says when it runs:
 #
 #   always       in every run
-#   background   in every run, beside the steps that follow
-#   last         in every run, after the background step has ended
+#   background   in every run, beside the steps that follow, but after the background step before it
 #   seldom       only with --all. With these, a new machine would come too near the gate's limit of 90 minutes
 
 step() { # KIND NAME ABOUT
@@ -97,19 +96,8 @@ step_client() {
     ! grep -E '^(slatedb|object_store|libsqlite3-sys|tako-journal) ' <<< "$crates"
 }
 
-# A batch has about two seeds of each scenario. Batches after the first begin only in the gate's first hour, so that
-# the slowest machines stay within its limit too.
-step background simulation 'up to 320 simulated clusters, with seeds derived from the commit'
-step_simulation() {
-    local from=$((16#$(git rev-parse HEAD | cut -c1-8) % 1000000000)) batch=40 all=320 ran=0
-    build_simulator
-    while ((ran == 0 || (ran < all && SECONDS < 3600))); do
-        "$(simulator)" --seeds "$batch" --from "$((from + ran))"
-        ran=$((ran + batch))
-    done
-    echo "$ran of $all seeds from $from have passed"
-    ((ran == all)) || echo "the gate has no time for the others on this machine; .ci/run simulation runs them all"
-}
+step background simulator 'the optimized simulator builds'
+step_simulator() { build_simulator; }
 
 step always scripts 'scripts pass their linters, and compose files name images that exist'
 step_scripts() {
@@ -139,6 +127,28 @@ step_lints() {
     cargo clippy --workspace --features tako/sim --all-targets -- --deny warnings
     # The long suites are not among "all targets".
     cargo clippy --workspace --features tako/sim --test '*' -- --deny warnings
+}
+
+# The simulator runs only from here on, when it gets just the processor time that the tests leave.
+step background schedules "the simulator's long tests: exact replays, and schedules with fixed faults"
+step_schedules() {
+    build_simulator
+    # Without --foreground, the tests would leave the process group by which .ci/run slows and stops this step.
+    TAKO_SIM=$(simulator) timeout --verbose --foreground 60m cargo test --workspace --test runs
+}
+
+# A batch has about two seeds of each scenario. Batches after the first begin only in the gate's first hour, so that
+# the slowest machines stay within its limit too.
+step background simulation 'up to 320 simulated clusters, with seeds derived from the commit'
+step_simulation() {
+    local from=$((16#$(git rev-parse HEAD | cut -c1-8) % 1000000000)) batch=40 all=320 ran=0
+    build_simulator
+    while ((ran == 0 || (ran < all && SECONDS < 3600))); do
+        "$(simulator)" --seeds "$batch" --from "$((from + ran))"
+        ran=$((ran + batch))
+    done
+    echo "$ran of $all seeds from $from have passed"
+    ((ran == all)) || echo "the gate has no time for the others on this machine; .ci/run simulation runs them all"
 }
 
 step always tests "the README's test command; the store's tests also run against an S3 server"
@@ -299,9 +309,3 @@ step_instances() {
 
 step seldom mutations 'the tests of each rule of tests/rules fail without it'
 step_mutations() { tests/rules/run; }
-
-step last schedules "the simulator's long tests: exact replays, and schedules with fixed faults"
-step_schedules() {
-    build_simulator
-    TAKO_SIM=$(simulator) run_tests --test runs
-}
