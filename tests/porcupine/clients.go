@@ -102,9 +102,9 @@ func (l *load) work(ctx context.Context, client int, chance *rand.Rand) {
 		if len(known) > 1000 {
 			clear(known)
 		}
-		if op.Outcome == done {
+		if op.Outcome == done && !op.Superseded {
 			known[op.register] = memory{op.Number, op.ETag}
-		} else if op.Outcome != mismatch {
+		} else if op.Outcome != done && op.Outcome != mismatch {
 			time.Sleep(pauseAfterFailure)
 		}
 	}

@@ -64,6 +64,8 @@ type operation struct {
 	// The ETags of a value's condition and answer.
 	IfMatch string `json:"if_match,omitempty"`
 	ETag    string `json:"etag,omitempty"`
+	// The write lost to a concurrent one, whose ETag it was given.
+	Superseded bool `json:"superseded,omitempty"`
 	// Microseconds since 1970, by a clock that never goes back.
 	Began int64  `json:"began"`
 	Ended int64  `json:"ended"`

@@ -22,10 +22,11 @@ type cluster struct {
 
 type answer struct {
 	// 0 if none came.
-	status  int
-	wasSent bool
-	etag    string
-	body    string
+	status     int
+	wasSent    bool
+	etag       string
+	body       string
+	superseded bool
 }
 
 func (c *cluster) ask(method, url, body string, headers map[string]string) answer {
@@ -53,7 +54,8 @@ func (c *cluster) ask(method, url, body string, headers map[string]string) answe
 	if err != nil {
 		return answer{wasSent: true, body: err.Error()}
 	}
-	return answer{response.StatusCode, true, response.Header.Get("ETag"), string(content)}
+	superseded := response.Header.Get("X-Tako-Superseded") == "true"
+	return answer{response.StatusCode, true, response.Header.Get("ETag"), string(content), superseded}
 }
 
 // Sets the outcome of a request that did not succeed.
@@ -115,7 +117,7 @@ func (c *cluster) onValue(url string, op *operation, etag string) {
 	default:
 		op.fail(got)
 	}
-	op.ETag = got.etag
+	op.ETag, op.Superseded = got.etag, got.superseded
 }
 
 const createTable = "CREATE TABLE IF NOT EXISTS registers (key TEXT PRIMARY KEY, content TEXT NOT NULL)"
