@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     automatic::must_have,
-    support::{Cluster, free_port, http, json, must_get, must_put, tako, wait_for},
+    support::{Cluster, free_port, http, json, must_be_ready, must_get, must_put, tako, wait_for},
 };
 
 /// Starts a node with a port for probes, and returns the port.
@@ -68,6 +68,45 @@ fn a_file_grows_and_shrinks_the_cluster_and_changes_its_settings() {
     let node = format!("127.0.0.1:{}", cluster.nodes[0].0);
     let said = String::from_utf8(tako(&["ctl", "config", "-c", &node]).stderr).expect("text");
     assert!(said.contains("not that of a node or proxy"), "{said}");
+}
+
+#[test]
+fn a_refused_file_changes_nothing_and_a_late_failure_names_the_changed_settings() {
+    let mut cluster = Cluster::new(4);
+    cluster.configure("1s", 3);
+    cluster.start();
+    let apply = |cluster: &Cluster, nodes: &[usize], more: &[&str]| {
+        let path = cluster.layout("wanted", nodes);
+        let text = fs::read_to_string(&path).expect("the file");
+        fs::write(&path, format!("{text}request_deadline: 20s\n")).expect("written");
+        cluster.order(&[&["ctl", "apply", &path], more].concat())
+    };
+    let has_setting = |cluster: &Cluster| {
+        cluster.must_order(&["ctl", "config"]).contains("request_deadline: 20s")
+    };
+    let must_refuse = |cluster: &Cluster, nodes: &[usize], code: i32, cause: &str| {
+        let (found, said) = apply(cluster, nodes, &[]);
+        assert!(!has_setting(cluster), "{said}");
+        assert!(found == Some(code) && said.contains(cause), "{found:?} {said}");
+    };
+
+    // The file needs a move, and has an outdated address.
+    let present = std::mem::replace(&mut cluster.nodes[2], (free_port(), free_port()));
+    must_refuse(&cluster, &[1, 2, 3, 4], 4, "n3 answers at");
+    cluster.kill("n3");
+    must_refuse(&cluster, &[1, 2, 3, 4], 2, "another address");
+    cluster.nodes[2] = present;
+    cluster.kill("n2");
+    must_refuse(&cluster, &[1, 4], 4, "the move is refused");
+
+    // The move cannot end, because n4 does not run.
+    for (id, (port, _)) in [("n2", cluster.nodes[1]), ("n3", cluster.nodes[2])] {
+        cluster.start_by_hand("node", id);
+        must_be_ready(port);
+    }
+    let (code, said) = apply(&cluster, &[1, 2, 3, 4], &["--timeout", "10s"]);
+    assert!(code == Some(9) && said.contains("settings are in force already"), "{said}");
+    assert!(has_setting(&cluster));
 }
 
 #[test]

@@ -6,13 +6,13 @@
 mod nodes;
 mod step;
 
-use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use clap::Args;
 use serde_json::json;
 use tako_types::{
     ErrorKind,
-    config::{Config, Published, format_duration, parse_duration},
+    config::{Config, Deployment, Published, format_duration, parse_duration},
 };
 use tokio::time::{sleep, timeout};
 
@@ -43,8 +43,9 @@ settings. If its nodes differ, the command moves the cluster there and waits for
 nodes that a running move leaves, that move is aborted. Settings that nodes read at their start still
 need a restart.
 
-The command refuses to give a running node an address at which it does not answer. At its end, it waits
-up to 15 s until all nodes that answer have the configuration.
+The command checks the whole file before its first change, and refuses to give a running node an address
+at which it does not answer. If it fails later, it says whether the settings have changed. At its end, it
+waits up to 15 s until all nodes that answer have the configuration.
 
 Exit codes: 0 the cluster matches the file; 2 the file is invalid, or of another cluster; 4 the change is
 not possible now, or would lose data; 9 the time is over, and a move continues by itself.";
@@ -79,15 +80,16 @@ pub(super) async fn run(args: ApplyArgs) -> Result<ExitCode, Failure> {
         file,
         defers: args.defer_new_nodes,
         has_sent_settings: false,
+        has_changed_settings: false,
         in_force: None,
         changes: Vec::new(),
         waits_for: "no coordinator has answered".to_owned(),
     };
     let Ok(ended) = timeout(args.timeout, work.carry_out()).await else {
         let text = format!("not done after {}: {}", format_duration(args.timeout), work.waits_for);
-        return Err(Failure::new(ErrorKind::Deadline, text));
+        return Err(work.with_changes(Failure::new(ErrorKind::Deadline, text)));
     };
-    let is_deferred = ended? == Step::Deferred;
+    let is_deferred = ended.map_err(|failure| work.with_changes(failure))? == Step::Deferred;
     if let Some(in_force) = &work.in_force {
         nodes::wait_for_adoption(&work.coordinators.nodes(), in_force).await;
     }
@@ -109,6 +111,7 @@ struct Work {
     file: Config,
     defers: bool,
     has_sent_settings: bool,
+    has_changed_settings: bool,
     /// The configuration with which the work has ended.
     in_force: Option<Published>,
     /// The changes so far, in words.
@@ -139,15 +142,7 @@ impl Work {
         check_cluster(&in_force.config, &self.file)?;
         if in_force.migration.is_none() && !self.has_sent_settings {
             let order = with_settings(in_force, &self.file)?;
-            if let Some((id, address)) = new_master(in_force, &order)?
-                && !self.coordinators.answers(id, &address.to_string()).await
-            {
-                return Err(conflict(format!(
-                    "the file makes {id} the master, but it does not answer at {address}; start it, or \
-                     name another one as master_coordinator"
-                )));
-            }
-            nodes::check_addresses(&self.coordinators.nodes(), in_force, &order).await?;
+            self.check_file(in_force, &order).await?;
             self.coordinators.order(&view, &order).await?;
             self.has_sent_settings = true;
             for key in kept_settings(in_force, &self.file) {
@@ -157,6 +152,7 @@ impl Work {
             }
             if self.coordinators.view().await?.published.config.sha256() != in_force.config.sha256()
             {
+                self.has_changed_settings = true;
                 self.changes.push("the settings have changed".to_owned());
             }
             return Ok(Step::Wait);
@@ -165,15 +161,7 @@ impl Work {
         let step = next(in_force, goal, &self.file, self.defers)?;
         match &step {
             Step::Begin(wanted) => {
-                let (order, plan) =
-                    lay_out(&self.coordinators, &view, wanted, &BTreeSet::new()).await?;
-                if let Some(plan) = plan.filter(|plan| !plan.refused.is_empty()) {
-                    return Err(conflict(format!(
-                        "the move is refused: {}",
-                        plan.refused.join("; ")
-                    )));
-                }
-                if let Some(order) = order {
+                if let Some(order) = self.order_of_move(in_force, wanted).await? {
                     self.coordinators.order(&view, &order).await?;
                 }
             }
@@ -187,6 +175,51 @@ impl Work {
             Step::Done | Step::Deferred => self.in_force = Some(in_force.clone()),
         }
         Ok(step)
+    }
+
+    /// Refuses the file before `settings` are sent, also if only the move after them would be refused.
+    async fn check_file(&self, in_force: &Published, settings: &Config) -> Result<(), Failure> {
+        if let Some((id, address)) = new_master(in_force, settings)?
+            && !self.coordinators.answers(id, &address.to_string()).await
+        {
+            return Err(conflict(format!(
+                "the file makes {id} the master, but it does not answer at {address}; start it, or name \
+                 another one as master_coordinator"
+            )));
+        }
+        nodes::check_addresses(&self.coordinators.nodes(), in_force, &self.file).await?;
+        // It keeps the number in force, because it is not published.
+        let mut after =
+            tako_ring::publish(Arc::new(settings.clone()), in_force.epoch.number, Some(in_force))
+                .map_err(|error| Failure::new(error.kind(), error.to_string()))?;
+        after.cluster.clone_from(&in_force.cluster);
+        if let Step::Begin(wanted) = next(&after, None, &self.file, self.defers)? {
+            self.order_of_move(&after, &wanted).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the order that begins the move to `wanted`, unless that move would lose data.
+    async fn order_of_move(
+        &self,
+        in_force: &Published,
+        wanted: &Deployment,
+    ) -> Result<Option<Config>, Failure> {
+        let (order, plan) = lay_out(&self.coordinators, in_force, wanted, &BTreeSet::new()).await?;
+        match plan.filter(|plan| !plan.refused.is_empty()) {
+            Some(plan) => {
+                Err(conflict(format!("the move is refused: {}", plan.refused.join("; "))))
+            }
+            None => Ok(order),
+        }
+    }
+
+    /// Says in a failure that the command has changed the settings before it, if so.
+    fn with_changes(&self, failure: Failure) -> Failure {
+        if !self.has_changed_settings {
+            return failure;
+        }
+        Failure::new(failure.kind(), format!("{failure}. The file's settings are in force already"))
     }
 
     fn show(&mut self, waits_for: String) {

@@ -143,7 +143,8 @@ pub(crate) async fn run(args: MigrateArgs) -> Result<ExitCode, Failure> {
         MigrateCommand::Plan(args) => {
             let (coordinators, view) = args.common.look().await?;
             let deployment = deployment(&view, &args.to)?;
-            let (_, plan) = lay_out(&coordinators, &view, &deployment, &args.loss.nodes()).await?;
+            let (_, plan) =
+                lay_out(&coordinators, &view.published, &deployment, &args.loss.nodes()).await?;
             let Some(plan) = plan else {
                 return nothing_to_move(&deployment.name, args.common.output);
             };
@@ -215,7 +216,8 @@ pub(crate) async fn start(
     move_: Move,
 ) -> Result<ExitCode, Failure> {
     let name = move_.deployment.name.clone();
-    let (order, plan) = lay_out(coordinators, view, &move_.deployment, &move_.lost).await?;
+    let (order, plan) =
+        lay_out(coordinators, &view.published, &move_.deployment, &move_.lost).await?;
     let Some(plan) = plan else { return nothing_to_move(&name, move_.output) };
     if move_.dry_run || move_.output == Output::Text {
         print_plan(&plan, move_.output)?;
@@ -268,11 +270,10 @@ pub(crate) async fn start(
 /// nothing to do.
 pub(crate) async fn lay_out(
     coordinators: &Coordinators,
-    view: &View,
+    in_force: &Published,
     deployment: &Deployment,
     lost: &BTreeSet<NodeId>,
 ) -> Result<(Option<Config>, Option<MigrationPlan>), Failure> {
-    let in_force = &view.published;
     let (order, begun) = match begin(in_force, deployment)? {
         Begin::Done => return Ok((None, None)),
         Begin::UnderWay => (None, in_force.clone()),

@@ -12,14 +12,14 @@ use crate::{command::migrate::orders::conflict, failure::Failure};
 /// Longest wait for the nodes, because one that refuses a configuration never gets it.
 const ADOPTION_MAX: Duration = Duration::from_secs(15);
 
-/// Refuses an order that would cut a running node off, as a file from before `tako ctl replace` does.
+/// Refuses a file that would cut a running node off, as one from before `tako ctl replace` does.
 pub(super) async fn check_addresses(
     nodes: &Nodes,
     in_force: &Published,
-    order: &Config,
+    file: &Config,
 ) -> Result<(), Failure> {
     let mut changed = Vec::new();
-    for node in order.active_deployment().nodes() {
+    for node in file.active_deployment().nodes() {
         if let Some(present) = in_force.node(&node.id)
             && present.rpc_address() != node.rpc_address()
         {
@@ -30,7 +30,7 @@ pub(super) async fn check_addresses(
         return Ok(());
     }
     // It keeps the number in force, because it is not published.
-    let mut wanted = tako_ring::publish(Arc::new(order.clone()), in_force.epoch.number, None)
+    let mut wanted = tako_ring::publish(Arc::new(file.clone()), in_force.epoch.number, None)
         .map_err(|error| Failure::new(error.kind(), error.to_string()))?;
     wanted.cluster.clone_from(&in_force.cluster);
     let at_present = nodes.standings(in_force).await;
