@@ -85,6 +85,9 @@ enum Shown {
     Signed(Arc<Signed>),
 }
 
+/// The start of each refusal for a token's prefixes. Clients look for it.
+pub(crate) const OTHER_KEYS: &str = "the token is for other keys";
+
 /// Reason why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Refusal {
@@ -96,10 +99,10 @@ pub(crate) enum Refusal {
     Database,
     /// The token lacks this scope.
     Scope(Scope),
-    /// The token does not cover this key.
-    Key,
-    /// The token's prefixes do not cover the id of this database.
-    Id,
+    /// The token's prefixes, given here in words, do not cover this key.
+    Key(String),
+    /// The token's prefixes, given here in words, do not cover the id of this database.
+    Id(String),
     /// The token exceeds its rate; the client may retry after this time.
     Rate(Duration),
 }
@@ -113,11 +116,10 @@ impl std::fmt::Display for Refusal {
                 "a signed token opens only its own database, at /db/<id>/ and /sql/<id>; check the name, and that a driver's URL has its final slash. Database files and some dumps need a token from the file of tokens",
             ),
             Self::Scope(scope) => write!(f, "the token lacks the scope `{}`", scope.as_str()),
-            Self::Key => f.write_str("the token is for other keys"),
-            Self::Id => write!(
+            Self::Key(prefixes) => write!(f, "{OTHER_KEYS}: those that begin with {prefixes}"),
+            Self::Id(prefixes) => write!(
                 f,
-                "{}; check the database's name, and that a driver's URL has its final slash",
-                Self::Key
+                "{OTHER_KEYS}: a database's name must begin with {prefixes}, and a driver's URL needs its final slash, which is no part of the name"
             ),
             Self::Rate(_) => f.write_str("the token makes more requests than it may"),
         }
@@ -340,14 +342,17 @@ impl Grant {
         self.may(scope)?;
         match &self.token {
             Shown::OfFile(token) if token.covers(key) => Ok(()),
-            _ => Err(Refusal::Key),
+            Shown::OfFile(token) => Err(Refusal::Key(token.prefixes_in_words())),
+            Shown::Signed(_) => Err(Refusal::Database),
         }
     }
 
     /// Checks that the token has `scope` for SQL on the database with exactly this id.
     pub(crate) fn may_use(&self, scope: Scope, id: &[u8]) -> Result<(), Refusal> {
         match &self.token {
-            Shown::OfFile(token) if token.has(scope) && !token.covers(id) => Err(Refusal::Id),
+            Shown::OfFile(token) if token.has(scope) && !token.covers(id) => {
+                Err(Refusal::Id(token.prefixes_in_words()))
+            }
             Shown::OfFile(_) => self.may_touch(scope, id),
             Shown::Signed(token) if token.database.as_bytes() != id => Err(Refusal::Database),
             Shown::Signed(token) if !token.has(scope) => Err(Refusal::Scope(scope)),

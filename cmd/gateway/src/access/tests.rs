@@ -32,11 +32,15 @@ fn a_token_may_what_its_scopes_and_prefixes_say_and_nothing_else() {
     let grant = |secret: &str| access.enter(None, secret.as_bytes()).expect("known");
     let (shop, eye, root) = (grant("s"), grant("e"), grant("r"));
     assert_eq!(shop.may_touch(Scope::Write, b"cart/1"), Ok(()));
-    assert_eq!(shop.may_touch(Scope::Read, b"cart"), Err(Refusal::Key));
+    let other_keys = Err(Refusal::Key("`cart/` or `user/`".to_owned()));
+    assert_eq!(shop.may_touch(Scope::Read, b"cart"), other_keys);
     let refusal = shop.may_use(Scope::Read, b"cart").expect_err("another database").to_string();
-    assert!(refusal.contains("final slash"), "{refusal}");
+    assert!(
+        refusal.contains("begin with `cart/` or") && refusal.contains("final slash"),
+        "{refusal}"
+    );
     assert_eq!(shop.may_list(b"user/7"), Ok(()));
-    assert_eq!(shop.may_list(b""), Err(Refusal::Key));
+    assert_eq!(shop.may_list(b""), other_keys);
     assert_eq!(shop.may(Scope::Monitor), Err(Refusal::Scope(Scope::Monitor)));
     assert_eq!(shop.may(Scope::Admin), Err(Refusal::Scope(Scope::Admin)));
     assert_eq!(eye.may(Scope::Monitor), Ok(()));

@@ -142,6 +142,17 @@ impl Token {
         prefixes.is_none_or(|all| all.iter().any(|prefix| key.starts_with(prefix)))
     }
 
+    /// Names the first few prefixes, because each item of a batch may repeat this text.
+    pub(super) fn prefixes_in_words(&self) -> String {
+        const NAMED_MAX: usize = 3;
+        let all = self.prefixes.as_deref().unwrap_or_default();
+        let quoted =
+            |prefix: &Vec<u8>| format!("`{}`", String::from_utf8_lossy(prefix).escape_debug());
+        let named: Vec<String> = all.iter().take(NAMED_MAX).map(quoted).collect();
+        let rest = if NAMED_MAX < all.len() { " or another of its prefixes" } else { "" };
+        named.join(" or ") + rest
+    }
+
     pub(super) fn count(&self, now_micros: u64) -> Result<(), Duration> {
         self.rate.as_ref().map_or(Ok(()), |rate| rate.take(now_micros))
     }

@@ -201,7 +201,9 @@ pub(super) fn refused(refusal: &Refusal) -> Problem {
     let text = refusal.to_string();
     match refusal {
         Refusal::Unknown | Refusal::Invalid(_) => unauthenticated(&text),
-        Refusal::Scope(_) | Refusal::Key | Refusal::Id | Refusal::Database => forbidden(refusal),
+        Refusal::Scope(_) | Refusal::Key(_) | Refusal::Id(_) | Refusal::Database => {
+            forbidden(refusal)
+        }
         Refusal::Rate(wait) => Problem::new(StatusCode::TOO_MANY_REQUESTS, "too many requests")
             .detail(text)
             .header(header::RETRY_AFTER, HeaderValue::from(wait.as_secs() + 1)),

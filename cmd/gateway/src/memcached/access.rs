@@ -10,7 +10,7 @@ use super::{
     protocol::Reply,
     request::{Operation, Outcome},
 };
-use crate::access::{Access, Grant, Refusal, Scope};
+use crate::access::{Access, Grant, OTHER_KEYS, Refusal, Scope};
 
 /// The only supported SASL mechanism.
 pub(super) const MECHANISM: &str = "PLAIN";
@@ -102,6 +102,8 @@ impl ConnectionAccess {
         }
         Some(match refusal {
             Refusal::Rate(_) => Outcome::Failed(format!("busy: {refusal}")),
+            // Clients may compare the whole line.
+            Refusal::Key(_) => Outcome::Denied(OTHER_KEYS.to_owned()),
             _ => Outcome::Denied(refusal.to_string()),
         })
     }

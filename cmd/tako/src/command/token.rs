@@ -74,7 +74,9 @@ enum ScopeArg {
 
 pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
     if let Some(done) = signed::run(args) {
-        return done.map(|()| ExitCode::SUCCESS);
+        done?;
+        warn_of_prefixes(args);
+        return Ok(ExitCode::SUCCESS);
     }
     let token = BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>());
     let entry = entry(args, &token);
@@ -85,7 +87,29 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
         None => format!("{token}\n\n{entry}"),
     };
     args.format.print(&text, &json)?;
+    warn_of_prefixes(args);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Warns of each prefix that probably opens other keys than its author meant.
+fn warn_of_prefixes(args: &TokenArgs) {
+    for prefix in &args.prefix {
+        if prefix.contains('*') {
+            eprintln!(
+                "warning: `*` is an ordinary character in the prefix `{prefix}`; a prefix needs no wildcard"
+            );
+        } else if prefix.starts_with('/') {
+            eprintln!(
+                "warning: the prefix `{prefix}` opens only keys and databases whose own name begins with a slash"
+            );
+        }
+        if prefix.ends_with(char::is_alphanumeric) {
+            eprintln!(
+                "warning: the prefix `{prefix}` also opens keys and databases such as `{prefix}2`; end it with a \
+                 separator such as `/` to keep them apart"
+            );
+        }
+    }
 }
 
 /// Adds an entry to a file, if its name is new and `check` accepts the result.

@@ -141,6 +141,8 @@ fn a_guarded_cluster_serves_those_who_show_who_they_are_and_nobody_else() {
     must(&["tls", "create", &secrets.path("strangers"), "--host", "127.0.0.1"]);
     let status = ["ctl", "status", "-c", &coordinator];
     assert_eq!(secrets.run("certs", Some("eye"), &status).0, Some(0));
+    let (_, said) = secrets.run("certs", Some("shop"), &status);
+    assert!(said.contains("the scope `monitor`"), "{said}");
     let (code, said) = secrets.run("strangers", Some("eye"), &status);
     assert!(code == Some(6) && said.contains("invalid peer certificate"), "{code:?} {said}");
     let plain = tako(&status);
@@ -267,6 +269,27 @@ fn secrets_that_cannot_be_used_and_ports_without_are_refused_with_the_reason() {
     let twice = tako(&["token", "root", "--scope", "read", "--file", &tokens]);
     assert_eq!(twice.status.code(), Some(2), "a name twice: {twice:?}");
     assert!(String::from_utf8_lossy(&twice.stderr).contains("choose another name"), "{twice:?}");
+}
+
+#[test]
+fn a_prefix_that_opens_other_keys_than_it_seems_gets_a_warning() {
+    let folder = TempDir::new().expect("a folder");
+    let cases = [
+        ("cust/4/", ""),
+        ("session:", ""),
+        ("cust/4", "such as `cust/42`"),
+        ("cust/5/*", "no wildcard"),
+        ("/cust/5/", "begins with a slash"),
+    ];
+    for (number, (prefix, warning)) in cases.into_iter().enumerate() {
+        let key = folder.path().join(format!("{number}.pem"));
+        for kind in [["--scope", "read"], ["--new-key", key.to_str().expect("a plain name")]] {
+            let made = tako(&[&["token", "app", "--prefix", prefix], &kind[..]].concat());
+            let said = String::from_utf8_lossy(&made.stderr);
+            assert!(made.status.success() && said.contains(warning), "{prefix}: {made:?}");
+            assert_eq!(said.is_empty(), warning.is_empty(), "{prefix}: {said}");
+        }
+    }
 }
 
 #[test]

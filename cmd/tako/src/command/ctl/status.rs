@@ -98,8 +98,9 @@ async fn ask(http: &Http, node: &NodeConfig) -> Value {
         Ok(answer) => answer.bytes().await.unwrap_or_default(),
         Err(error) => match error.status() {
             Some(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)) => {
-                let why =
-                    format!("it demands a valid token ({status}): --token-file or TAKO_TOKEN");
+                let why = format!(
+                    "it demands a valid token with the scope `monitor` ({status}): --token-file or TAKO_TOKEN"
+                );
                 return without_report("denied", why);
             }
             _ => return silent(error.summary()),
