@@ -167,6 +167,12 @@ impl Dispatcher {
         (self.replica.state() == NodeState::Serving).then_some(token)
     }
 
+    /// The error for a call that was not admitted.
+    fn refusal(&self, what: &str) -> RpcError {
+        let me = self.replica.engine().node();
+        self.replica_client().with_cause(me, RpcError::nothing_done(format!("{me} {what}")))
+    }
+
     /// The snapshotter that takes this node's steps.
     #[must_use]
     pub fn snapshotter(&self) -> &Arc<Snapshotter> {
@@ -220,13 +226,11 @@ impl Dispatcher {
                 Ok(Response::ForceStep { step })
             }
             Request::Segment { partition: _, call, body } => {
-                let me = self.replica.engine().node();
                 let segments = self.segments.as_ref();
                 let admitted = self.admit();
                 let segments =
                     segments.filter(|it| admitted.is_some() || it.is_always_served(&call));
-                let segments = segments
-                    .ok_or_else(|| RpcError::nothing_done(format!("{me} runs no SQL now")))?;
+                let segments = segments.ok_or_else(|| self.refusal("runs no SQL now"))?;
                 let (answer, body) = segments.serve(&self.quorum_client, call, body).await?;
                 Ok(Response::Segment { answer, body })
             }
@@ -256,7 +260,7 @@ impl Dispatcher {
             return Err(RpcError::new(ErrorKind::Invalid, "the key is of another partition"));
         }
         let Some(_admitted) = self.admit() else {
-            return Err(RpcError::nothing_done(format!("{} does not serve now", engine.node())));
+            return Err(self.refusal("does not serve now"));
         };
         // The caller's deadline ends earlier.
         let changed =

@@ -12,7 +12,7 @@ use tako_types::{Kind, Version};
 const THREE: [&str; 3] = ["n1", "n2", "n3"];
 const DEADLINE: Duration = Duration::from_secs(10);
 
-fn template(name: &str, kind: Kind, value: &str, expires_at_micros: u64) -> Record {
+pub(crate) fn template(name: &str, kind: Kind, value: &str, expires_at_micros: u64) -> Record {
     let head = RecordHead { version: Version::ZERO, kind, expires_at_micros, flags: 0 };
     Record::encode(&key(name), head, None, value.as_bytes())
 }

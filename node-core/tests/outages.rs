@@ -6,11 +6,14 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::common::{Cluster, eventually, get, get_once, key, one_bucket, put};
-use tako_flatbuf::{NodeState, Request};
+use crate::{
+    changes::template,
+    common::{Cluster, eventually, get, get_once, key, one_bucket, put},
+};
+use tako_flatbuf::{Condition, NodeState, Request};
 use tako_journal::fault::MemDisk;
-use tako_node_core::node::Node;
-use tako_types::{ErrorKind, NodeId, PartitionId};
+use tako_node_core::{node::Node, replication::Change};
+use tako_types::{ErrorKind, Kind, NodeId, PartitionId};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -174,6 +177,29 @@ async fn away_at_a_restart_the_node_waits_and_the_others_serve() {
     cluster.serves("n3").await;
     assert!(back.elapsed() < MINUTE, "{:?}", back.elapsed());
     assert_kept(&cluster, "n3", &written).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn away_at_a_restart_of_all_clients_are_told_that_the_nodes_wait_for_it() {
+    let mut cluster = three("memory: 4MiB").await;
+    let proxy = cluster.proxy("p1").await;
+    goes_away(&cluster);
+    cluster.crash_all().await;
+    for id in THREE {
+        cluster.start(id).await;
+    }
+    sleep(MINUTE).await;
+    let change = Change::new(Condition::Absent, template("k", Kind::Value, "v", 0));
+    for serving in [cluster.serving("n1"), &proxy.serving] {
+        let refusals = [
+            get_once(serving, "k").await.expect_err("nobody votes"),
+            put(serving, "k", "v").await.expect_err("nobody votes"),
+            serving.change(&change, 10 * SECOND).await.expect_err("nobody votes"),
+        ];
+        for refusal in refusals.map(|it| it.to_string()) {
+            assert!(refusal.contains("waits for the object store"), "{refusal}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -20,7 +20,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use tako_budget::Budget;
-use tako_flatbuf::{Callee, Peers, Request, RequestClass, Response, RpcError};
+use tako_flatbuf::{Callee, NodeState, Peers, Request, RequestClass, Response, RpcError};
 use tako_types::{
     ClusterId, ErrorKind, Incarnation, NodeId, StoredKey, config::Published, limits::CALL_DEADLINE,
 };
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use crate::{
     configuration::ConfigCell,
     local::LocalReplica,
-    membership::Membership,
+    membership::{Membership, PeerStatus},
     passed_time::{SteadyTime, agreed},
     traced,
 };
@@ -165,6 +165,41 @@ impl ReplicaClient {
     #[must_use]
     pub fn is_local(&self, node: &NodeId) -> bool {
         self.local_as(node).is_some()
+    }
+
+    /// Adds the cause to a refusal of `node`, if that waits for the object store.
+    #[must_use]
+    pub fn with_cause(&self, node: &NodeId, mut refusal: RpcError) -> RpcError {
+        if refusal.kind == ErrorKind::Unavailable {
+            self.add_cause([node], &mut refusal.message);
+        }
+        refusal
+    }
+
+    /// Names the first of `nodes` that waits for the object store before it serves, unless `reason` names one. The
+    /// store's own error stays out, because clients get this text.
+    pub(crate) fn add_cause<'a>(
+        &self,
+        nodes: impl IntoIterator<Item = &'a NodeId>,
+        reason: &mut String,
+    ) {
+        const WAITS: &str = "waits for the object store";
+        if let Some(node) = nodes.into_iter().find(|node| self.waits_for_store(node))
+            && !reason.ends_with(WAITS)
+        {
+            *reason = format!("{reason}; {node} {WAITS}");
+        }
+    }
+
+    fn waits_for_store(&self, node: &NodeId) -> bool {
+        let is_early = |state| matches!(state, NodeState::Starting | NodeState::Recovering);
+        if let Some(local) = self.local_as(node) {
+            return is_early(local.state()) && local.store_fault().is_some();
+        }
+        let waits = |peer: &PeerStatus| {
+            peer.is_live() && is_early(peer.state) && peer.store_fault.is_some()
+        };
+        self.membership.with(node, waits) == Some(true)
     }
 
     /// Sends a request to a node under the configuration in force, and awaits the answer.

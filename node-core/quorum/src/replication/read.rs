@@ -229,6 +229,10 @@ impl QuorumClient {
                     (barred, how.asks_all) = (barred + 1, true);
                     sleep(BARRED_PAUSE).await;
                 }
+                Err(Halt::Failed(RequestError::TooFewVotes { got, need, mut reason })) => {
+                    self.replica_client.add_cause(context.readers(), &mut reason);
+                    return Err(RequestError::TooFewVotes { got, need, reason });
+                }
                 Err(Halt::Failed(error)) => return Err(error),
                 Err(Halt::LayoutChanged) => context = context.begin_again(&self.replica_client)?,
             }

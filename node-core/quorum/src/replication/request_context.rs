@@ -239,7 +239,7 @@ impl RequestContext {
             let answer = replica_client.call_under(&document, node, left, request).await;
             let refused = match answer {
                 Err(error) if error.kind == ErrorKind::StaleEpoch => error,
-                answer => return Ok(answer?),
+                answer => return Ok(answer.map_err(|it| replica_client.with_cause(node, it))?),
             };
             if refused.detail > replica_client.config.epoch().number {
                 replica_client.fetch_configuration(node).await;

@@ -253,13 +253,14 @@ impl QuorumClient {
                     context = context.begin_again(&self.replica_client)?;
                     course.note(stored);
                 }
-                WriteOutcome::TooFew(few) => {
+                WriteOutcome::TooFew(mut few) => {
                     course.note(few.stored);
                     if write.w.is_none() && w != Some(1) && context.may_lower() && !few.busy {
                         lowered = Some(1);
                         continue;
                     }
                     let Some(pause) = retry.next_pause(until) else {
+                        self.replica_client.add_cause(context.writers(), &mut few.reason);
                         return Err(few.into_write_error());
                     };
                     tracing::debug!(?version, "a write is sent again: {}", few.reason);
