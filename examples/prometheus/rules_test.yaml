@@ -351,7 +351,7 @@ tests:
             alertname: TakoDamage
             exp_alerts:
                 - exp_labels: {}
-                  exp_annotations: {summary: "stored data is damaged: tako ctl status names it, with its cure"}
+                  exp_annotations: {summary: "stored data or a file of tokens or certificates is damaged: tako ctl status names it, with its cure"}
     - interval: 1m
       input_series:
           - {series: 'tako_damage{instance="n1"}', values: '0x10'}

@@ -4,7 +4,8 @@
 //! - No port is opened beyond loopback unless its protocol authenticates callers, or the operator gave
 //!   `--insecure`. The port of `probes.rs` gives no access to anything, and is the exception.
 //! - Certificates and tokens are read again when their files change. Files with errors are logged. Old
-//!   certificates then stay in force; old tokens only if they stand unchanged in the file.
+//!   certificates then stay in force; old tokens only if they stand unchanged in the file. A node also reports such a
+//!   file as damage, because it could not start with it.
 //! - Secrets come from files or the environment, never from arguments, which every user of a machine can see.
 
 use std::{
@@ -18,7 +19,9 @@ use std::{
 use clap::Args;
 use tako_flatbuf::{Certificates, Listener, Network, TlsError, TlsListener, TlsNetwork};
 use tako_gateway::{Access, Hosts, TokensError, digest_of};
-use tako_types::{ErrorKind, config::Address, text_of};
+use tako_node_core::findings::Findings;
+use tako_types::{ErrorKind, NodeId, config::Address, text_of};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -214,17 +217,21 @@ impl Security {
         })
     }
 
-    /// Reads changed certificates and tokens, until shutdown.
-    pub(crate) fn watch(&self, shutdown: CancellationToken) {
+    /// Reads changed certificates and tokens, until shutdown. Each error is logged, and goes to the result.
+    pub(crate) fn watch(&self, shutdown: CancellationToken) -> FaultyFiles {
+        let (faults, faulty) = watch::channel(Faults::new());
         let (certificates, access) = (self.certificates.clone(), self.access.clone());
         if certificates.is_none() && access.is_none() {
-            return;
+            return FaultyFiles(faulty);
         }
         let tls_files = certificates.iter().flat_map(|it| it.files()).collect();
         let token_files = access.iter().map(|it| it.file().to_owned()).collect();
         let (mut tls_files, mut token_files) = (Watched::new(tls_files), Watched::new(token_files));
         let issuer_files = access.iter().filter_map(|it| it.issuers_file()).map(PathBuf::from);
         let mut issuer_files = Watched::new(issuer_files.collect());
+        let note = move |what: &'static str, fault: Option<String>| {
+            faults.send_modify(|all| drop(all.insert(what, fault)));
+        };
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(LOOK_EVERY);
             loop {
@@ -235,36 +242,68 @@ impl Security {
                 if let Some(certificates) = &certificates
                     && tls_files.changed().await
                 {
-                    match certificates.reload() {
+                    let outcome = certificates.reload();
+                    match &outcome {
                         Ok(()) => tracing::info!("new certificates are in force"),
                         Err(error) => tracing::warn!(
                             "cannot read the new certificates, so the old ones stay: {error}"
                         ),
                     }
+                    note("certificates", outcome.err().map(|it| it.to_string()));
                 }
                 if let Some(access) = &access
                     && token_files.changed().await
                 {
-                    match access.reload() {
+                    let outcome = access.reload();
+                    match &outcome {
                         Ok(()) => tracing::info!("new tokens are in force"),
                         Err(error) => tracing::error!(
                             "cannot read the new tokens, so only the {} that are unchanged stay in force: {error}",
                             access.count()
                         ),
                     }
+                    note("tokens", outcome.err().map(|it| it.to_string()));
                 }
                 if let Some(access) = &access
                     && issuer_files.changed().await
                 {
-                    match access.reload_issuers() {
+                    let outcome = access.reload_issuers();
+                    match &outcome {
                         Ok(()) => tracing::info!("new issuers are in force"),
                         Err(error) => tracing::error!(
                             "cannot read the new issuers, so only those that are unchanged stay in force: {error}"
                         ),
                     }
+                    note("issuers", outcome.err().map(|it| it.to_string()));
                 }
             }
         });
+        FaultyFiles(faulty)
+    }
+}
+
+/// The error of the last reading, for each kind of file that was read again.
+type Faults = BTreeMap<&'static str, Option<String>>;
+
+/// The files of certificates, tokens and issuers that have errors.
+pub(crate) struct FaultyFiles(watch::Receiver<Faults>);
+
+impl FaultyFiles {
+    /// Keeps them in a node's damage, and so in the status, until the process ends.
+    pub(crate) async fn report(mut self, findings: &Findings, node: &NodeId) {
+        while self.0.changed().await.is_ok() {
+            for (what, fault) in self.0.borrow_and_update().iter() {
+                let subject = format!("files of {what}");
+                match fault {
+                    // Gossip carries the text, and an error may quote a long line.
+                    Some(error) => findings.damage(
+                        &subject,
+                        format!("{node} cannot read its {what} ({error:.400}); correct the file"),
+                    ),
+                    None => findings.mended(&subject),
+                }
+            }
+        }
     }
 }
 

@@ -30,7 +30,7 @@ groups:
             annotations: {summary: "the object store lacks the writes of the last {{ $value | humanizeDuration }}: see tako ctl status"}
           - alert: TakoDamage
             expr: max(tako_damage) == 1
-            annotations: {summary: "stored data is damaged: tako ctl status names it, with its cure"}
+            annotations: {summary: "stored data or a file of tokens or certificates is damaged: tako ctl status names it, with its cure"}
           - alert: TakoLoss
             expr: time() - (max(tako_last_loss_timestamp_seconds) > 0) < 3600
             annotations: {summary: "acknowledged writes were lost, or may have been: tako ctl status names them"}

@@ -130,7 +130,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     let probes = Probes::open(&args.process.probes, &shutdown).await?;
     let failed_writes = kept_in(args.failed_writes.as_deref())?;
     let security = Security::open(args.process.insecure, &args.process.tls, &args.access)?;
-    security.watch(shutdown.clone());
+    let faulty_files = security.watch(shutdown.clone());
     let instead = ListenOverride { host: args.listen.clone(), rpc: args.rpc_listen.clone() };
     crate::temporary::choose_folder(&args.process.folder()?);
     let sql = sql_worker::options()
@@ -188,6 +188,8 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     // The process ends with the node. Freeing its caches entry by entry would take seconds for each gigabyte.
     std::mem::forget(node.replica.engine().clone());
     looks.pass_to(node.look.clone());
+    let engine = node.replica.engine().clone();
+    tokio::spawn(async move { faulty_files.report(engine.findings(), engine.node()).await });
     let ports = if joins { (None, None) } else { (args.port, args.memcached_port) };
     let mut client_listeners =
         match client_listeners(&node, &id, ports, (instead.host, args.trough), &security).await {

@@ -197,6 +197,15 @@ fn a_guarded_cluster_serves_those_who_show_who_they_are_and_nobody_else() {
     assert_eq!(ask("certs", Some("root"), &get), (Some(0), "a value".to_owned()));
     let (code, said) = ask("certs", Some("eye"), &get);
     assert!(code == Some(2) && said.contains("not known"), "{code:?} {said}");
+    wait_for("the status to tell of it", || {
+        let (code, said) = secrets.run("certs", Some("root"), &status);
+        let names_it = said.contains("n1 cannot read its tokens") && said.contains("eye: ");
+        (code != Some(0) && names_it).then_some(())
+    });
+    fs::write(&tokens, format!("{before}eye:{rest}")).expect("written");
+    wait_for("the status to be healthy again", || {
+        (secrets.run("certs", Some("eye"), &status).0 == Some(0)).then_some(())
+    });
     let log = fs::read_to_string(cluster.var().join("log/n1.log")).expect("a log");
     for token in ["root", "shop", "eye"] {
         assert!(!log.contains(&secrets.said(token)), "a token is in the log");
