@@ -4,8 +4,8 @@
 mod signed;
 
 use std::{
-    fs::OpenOptions,
-    io::Write as _,
+    fs::{self, OpenOptions},
+    io::{ErrorKind, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -29,12 +29,12 @@ const TOKEN_BYTES: usize = 32;
 Examples:
   tako token shop --scope read --scope write --prefix cart/ --file tokens.yaml
   tako token prometheus --scope monitor --file tokens.yaml
-  tako token operator --scope admin --file tokens.yaml > ~/.tako-token
+  tako token operator --scope admin --file tokens.yaml --out operator.token
   tako token app --new-key app.pem --prefix shop/ --file issuers.yaml
   tako token app --key app.pem --database shop/42 --scope read --scope write --quota 100MiB
 
-The command prints the token once and does not store it; the file only gets its SHA-256. Processes that
-were started with --tokens FILE accept the token after some seconds.
+The command prints the token once, or writes it to --out; the file of tokens only gets its SHA-256.
+Processes that were started with --tokens FILE accept the token after some seconds.
 
 Scopes: read and write allow access to values; monitor allows /cluster, /metrics, /events and stats;
 admin allows everything. memcached clients log in with NAME as the user and the token as the password.
@@ -57,6 +57,9 @@ pub(crate) struct TokenArgs {
     /// File of tokens or of issuers to add the entry to; it is created if it is missing [default: print the entry]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Write the token to this new file, which only you can read, instead of printing it
+    #[arg(long, value_name = "FILE", requires = "file", conflicts_with_all = ["new_key", "key", "format"])]
+    out: Option<PathBuf>,
     /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     format: Output,
@@ -82,13 +85,31 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
     let entry = entry(args, &token);
     Access::check(&entry).map_err(Failure::invalid)?;
     let json = serde_json::json!({ "token": token, "entry": entry });
-    let text = match &args.file {
-        Some(path) => add_entry(path, &args.name, &entry, Access::check).map(|()| token)?,
-        None => format!("{token}\n\n{entry}"),
-    };
-    args.format.print(&text, &json)?;
+    let add_to = |path| add_entry(path, &args.name, &entry, Access::check);
+    match (&args.file, &args.out) {
+        (Some(path), Some(out)) => {
+            write_secret(out, "token", &format!("{token}\n"))?;
+            add_to(path).inspect_err(|_| drop(fs::remove_file(out)))?;
+        }
+        (Some(path), None) => add_to(path).and_then(|()| args.format.print(&token, &json))?,
+        (None, _) => args.format.print(&format!("{token}\n\n{entry}"), &json)?,
+    }
     warn_of_prefixes(args);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Writes a token or a key to a file that only its owner can read. It never replaces a file.
+fn write_secret(path: &Path, what: &str, secret: &str) -> Result<(), Failure> {
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(secret.as_bytes())).map_err(|error| {
+        let shown = path.display();
+        Failure::invalid(match error.kind() {
+            ErrorKind::AlreadyExists => {
+                format!("{shown} exists already, so no {what} was made; use the one in it, or name another file")
+            }
+            _ => format!("cannot write the {what} to {shown}: {error}"),
+        })
+    })
 }
 
 /// Warns of each prefix that probably opens other keys than its author meant.
@@ -120,9 +141,9 @@ fn add_entry(
     check: fn(&str) -> Result<(), String>,
 ) -> Result<(), Failure> {
     let shown = path.display();
-    let before = match std::fs::read(path).and_then(text_of) {
+    let before = match fs::read(path).and_then(text_of) {
         Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         Err(error) => return Err(Failure::invalid(format!("cannot read {shown}: {error}"))),
     };
     if serde_yaml::from_str::<serde_yaml::Value>(&before).is_ok_and(|all| all.get(name).is_some()) {

@@ -5,6 +5,7 @@ use std::{
     fs,
     io::{Read as _, Write as _},
     net::TcpStream,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -278,6 +279,38 @@ fn secrets_that_cannot_be_used_and_ports_without_are_refused_with_the_reason() {
     let twice = tako(&["token", "root", "--scope", "read", "--file", &tokens]);
     assert_eq!(twice.status.code(), Some(2), "a name twice: {twice:?}");
     assert!(String::from_utf8_lossy(&twice.stderr).contains("choose another name"), "{twice:?}");
+}
+
+#[test]
+fn a_repeated_command_keeps_the_token_that_it_saved_the_first_time() {
+    let secrets = Secrets::new();
+    let tokens = secrets.path("tokens.yaml");
+    let make = |name: &str, out: &str| {
+        tako(&["token", name, "--scope", "read", "--file", &tokens, "--out", &secrets.path(out)])
+    };
+    let made = make("app", "app");
+    assert!(made.status.success() && made.stdout.is_empty(), "{made:?}");
+    let mode = fs::metadata(secrets.path("app")).expect("made").permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+    let (token, entries) = (secrets.said("app"), fs::read_to_string(&tokens).expect("tokens"));
+    let digest = tako_gateway::digest_of(token.as_bytes()).map(|byte| format!("{byte:02x}"));
+    assert!(entries.contains(&digest.concat()), "{entries}");
+
+    let repeats = [
+        ("app", "app", "exists already"),
+        ("other", "app", "exists already"),
+        ("app", "other", "has an entry app already"),
+    ];
+    for (name, out, reason) in repeats {
+        let refused = make(name, out);
+        assert_eq!(refused.status.code(), Some(2), "{refused:?}");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains(reason), "{refused:?}");
+    }
+    assert_eq!(
+        (secrets.said("app"), fs::read_to_string(&tokens).expect("tokens")),
+        (token, entries)
+    );
+    assert!(!fs::exists(secrets.path("other")).expect("a folder"), "it would hold no valid token");
 }
 
 #[test]

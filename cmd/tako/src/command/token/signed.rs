@@ -3,7 +3,6 @@
 use std::{
     fs::{self, OpenOptions},
     io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -20,7 +19,7 @@ use tako_types::{
     text_of,
 };
 
-use super::{ScopeArg, TokenArgs, add_entry};
+use super::{ScopeArg, TokenArgs, add_entry, write_secret};
 use crate::{command::output::Output, failure::Failure};
 
 /// The start of a key of Ed25519 in PKCS #8, version 1 (RFC 8410). ring writes version 2, which OpenSSL does not read.
@@ -71,10 +70,7 @@ fn make_key(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
     entry.extend(args.rate.map(|rate| format!("  rate: {rate}\n")));
     entry += &format!("  keys:\n{}", item_of(&pair, path, "    "));
     Access::check_issuers(&entry).map_err(Failure::invalid)?;
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(key.as_bytes())).map_err(|error| {
-        Failure::invalid(format!("cannot write the key to {}: {error}", path.display()))
-    })?;
+    write_secret(path, "key", &key)?;
     if let Some(issuers) = &args.file {
         add_key(issuers, (&args.name, &entry), &|indent| item_of(&pair, path, indent))
             .inspect_err(|_| drop(fs::remove_file(path)))?;
