@@ -3,6 +3,7 @@
 import os
 import socket
 import ssl
+import subprocess
 import sys
 import urllib.request
 from pathlib import Path
@@ -21,6 +22,15 @@ def field(path: str, *selection: str) -> str:
     return output_of(REAL, "get", *selection, f"--output=jsonpath={{{path}}}").stdout
 
 
+def pipe_input() -> None:
+    """A real container never gets the file that is kubectl's input, which its user may be unable to open."""
+    if Path("/proc/self/fd/0").is_file():
+        read_end, write_end = os.pipe()
+        subprocess.Popen(["cat"], stdout=write_end)
+        os.close(write_end)
+        os.dup2(read_end, 0)
+
+
 def execute(selection: list[str], command: list[str]) -> None:
     selection = ["pod", *(word for word in selection if word not in ("-i", "-t", "-it"))]
     name = field(".metadata.namespace", *selection) + "/" + field(".metadata.name", *selection)
@@ -31,6 +41,7 @@ def execute(selection: list[str], command: list[str]) -> None:
         sys.exit(f"error: the container of {name} does not run")
     variables = dict(it.split("=", 1) for it in Path(f"/proc/{pid}/environ").read_text().split("\0") if it)
     owner = Path(f"/proc/{pid}").stat()
+    pipe_input()
     for stream in (0, 1, 2):
         # A real container gets pipes that its user may open again, as /dev/stdin.
         if Path(f"/proc/self/fd/{stream}").is_fifo():
