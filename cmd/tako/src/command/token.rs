@@ -57,7 +57,7 @@ pub(crate) struct TokenArgs {
     /// File of tokens or of issuers to add the entry to; it is created if it is missing [default: print the entry]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Write the token to this new file, which only you can read, instead of printing it
+    /// With --file: write the token to this new file, which only you can read, instead of printing it
     #[arg(long, value_name = "FILE", requires = "file", conflicts_with_all = ["new_key", "key", "format"])]
     out: Option<PathBuf>,
     /// Output format
@@ -76,6 +76,7 @@ enum ScopeArg {
 }
 
 pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
+    args.signed.check()?;
     if let Some(done) = signed::run(args) {
         done?;
         warn_of_prefixes(args);
@@ -91,7 +92,16 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
             write_secret(out, "token", &format!("{token}\n"))?;
             add_to(path).inspect_err(|_| drop(fs::remove_file(out)))?;
         }
-        (Some(path), None) => add_to(path).and_then(|()| args.format.print(&token, &json))?,
+        (Some(path), None) => {
+            add_to(path)?;
+            args.format.print(&token, &json).map_err(|failure| {
+                let (name, shown) = (&args.name, path.display());
+                let text = format!(
+                    "{failure}; the token is lost, so remove the entry {name} from {shown}"
+                );
+                Failure::new(failure.kind(), text)
+            })?;
+        }
         (None, _) => args.format.print(&format!("{token}\n\n{entry}"), &json)?,
     }
     warn_of_prefixes(args);
@@ -166,14 +176,22 @@ fn add_entry(
         .map_err(|error| Failure::unavailable(format!("{shown}: {error}")))
 }
 
+/// A name as a key of YAML. It is quoted if it would be read as something else, such as a number.
+fn yaml_key(name: &str) -> String {
+    serde_yaml::to_string(name).map_or_else(|_| name.to_owned(), |it| it.trim_end().to_owned())
+}
+
 /// Returns the token's entry in the file.
 fn entry(args: &TokenArgs, token: &str) -> String {
     let digest: String =
         digest_of(token.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect();
     let scopes: Vec<String> =
         args.scope.iter().map(|scope| format!("{scope:?}").to_lowercase()).collect();
-    let mut entry =
-        format!("{}:\n  sha256: {digest}\n  scopes: [{}]\n", args.name, scopes.join(", "));
+    let mut entry = format!(
+        "{}:\n  sha256: {digest}\n  scopes: [{}]\n",
+        yaml_key(&args.name),
+        scopes.join(", ")
+    );
     if !args.prefix.is_empty() {
         // A JSON string is also a valid YAML string.
         let prefixes = serde_json::Value::from(args.prefix.clone());

@@ -314,6 +314,60 @@ fn a_repeated_command_keeps_the_token_that_it_saved_the_first_time() {
 }
 
 #[test]
+fn limits_that_only_a_signed_token_has_are_refused_for_others() {
+    let folder = TempDir::new().expect("a folder");
+    let file = folder.path().join("made");
+    let file = file.to_str().expect("text");
+    let limits =
+        ["--database=a/b", "--ttl=1h", "--quota=1MiB", "--history-quota=1MiB", "--no-create"];
+    let kinds: [&[&str]; 4] = [
+        &["--scope=read", "--file", file],
+        &["--scope=read", "--prefix=a/"],
+        &["--scope=read", "--rate=5"],
+        &["--new-key", file, "--prefix=a/"],
+    ];
+    for limit in limits {
+        for kind in kinds {
+            let refused = tako(&[&["token", "app", limit], kind].concat());
+            let said = String::from_utf8_lossy(&refused.stderr);
+            assert!(refused.status.code() == Some(2) && said.contains("--key"), "{refused:?}");
+            assert!(refused.stdout.is_empty() && !fs::exists(file).expect("a folder"));
+        }
+    }
+    let refused = tako(&["ctl", "restore", "--store", file, "--to", file, "--as", "copy"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--as"), "{refused:?}");
+}
+
+#[test]
+fn a_name_that_yaml_reads_as_something_else_stays_a_name() {
+    let secrets = Secrets::new();
+    let (tokens, issuers) = (secrets.path("tokens.yaml"), secrets.path("issuers.yaml"));
+    for name in ["123", "true", "#7", "*"] {
+        let made = tako(&["token", name, "--scope=read", "--file", &tokens]);
+        assert!(made.status.success(), "{made:?}");
+        for key in ["first", "second"].map(|it| secrets.path(&format!("{name}.{it}"))) {
+            let made = tako(&["token", name, "--new-key", &key, "--prefix=a/", "--file", &issuers]);
+            assert!(made.status.success(), "{made:?}");
+        }
+    }
+}
+
+#[test]
+fn a_token_that_cannot_be_printed_is_reported_with_its_entry() {
+    let secrets = Secrets::new();
+    let to_full_disk = |args: &[&str]| {
+        let full = fs::File::create("/dev/full").expect("a device");
+        let ended = Command::new(env!("CARGO_BIN_EXE_tako")).args(args).stdout(full).output();
+        String::from_utf8(ended.expect("it runs").stderr).expect("text")
+    };
+    let said =
+        to_full_disk(&["token", "app", "--scope=read", "--file", &secrets.path("tokens.yaml")]);
+    assert!(said.contains("remove the entry app"), "{said}");
+    let said = to_full_disk(&["token", "app", "--new-key", &secrets.path("key"), "--prefix=a/"]);
+    assert!(!fs::exists(secrets.path("key")).expect("a folder"), "{said}");
+}
+
+#[test]
 fn a_prefix_that_opens_other_keys_than_it_seems_gets_a_warning() {
     let folder = TempDir::new().expect("a folder");
     let cases = [

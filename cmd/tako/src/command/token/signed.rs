@@ -19,11 +19,12 @@ use tako_types::{
     text_of,
 };
 
-use super::{ScopeArg, TokenArgs, add_entry, write_secret};
+use super::{ScopeArg, TokenArgs, add_entry, write_secret, yaml_key};
 use crate::{command::output::Output, failure::Failure};
 
 /// The start of a key of Ed25519 in PKCS #8, version 1 (RFC 8410). ring writes version 2, which OpenSSL does not read.
 const KEY_START: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+const DEFAULT_TTL: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Signed tokens")]
@@ -35,20 +36,40 @@ pub(super) struct SignedArgs {
     #[arg(long, value_name = "FILE", requires = "database", conflicts_with_all = ["prefix", "rate", "file"])]
     key: Option<PathBuf>,
     /// The one database that the signed token opens
-    #[arg(long, value_name = "ID", requires = "key")]
+    #[arg(long, value_name = "ID")]
     database: Option<String>,
-    /// Time until it expires
-    #[arg(long = "ttl", alias = "expires", value_name = "TIME", requires = "key", value_parser = parse_duration, default_value = "1h")]
-    expires: Duration,
+    /// Time until it expires [default: 1h]
+    #[arg(long = "ttl", alias = "expires", value_name = "TIME", value_parser = parse_duration)]
+    expires: Option<Duration>,
     /// Refuse writes that make the database larger than this, such as 100MiB
-    #[arg(long, value_name = "SIZE", requires = "key", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     quota: Option<u64>,
     /// Refuse writes while the database's history takes more than this, such as 1GiB
-    #[arg(long, value_name = "SIZE", requires = "key", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     history_quota: Option<u64>,
     /// Refuse a write that would create the database
-    #[arg(long, requires = "key")]
+    #[arg(long)]
     no_create: bool,
+}
+
+impl SignedArgs {
+    /// Refuses limits that would have no effect. clap's `requires` is waived beside an option that excludes `--key`.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let limits = [
+            ("--database", self.database.is_some()),
+            ("--ttl", self.expires.is_some()),
+            ("--quota", self.quota.is_some()),
+            ("--history-quota", self.history_quota.is_some()),
+            ("--no-create", self.no_create),
+        ];
+        match limits.into_iter().find(|(_, is_given)| *is_given) {
+            Some((limit, _)) if self.key.is_none() => Err(Failure::invalid(format!(
+                "only a signed token can have {limit}; sign one with --key, or leave the option out and limit the \
+                 access with --prefix"
+            ))),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Does what the arguments ask; `None` if they concern no signed token.
@@ -66,7 +87,8 @@ fn make_key(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
     let pair = KeyPair::from_pem(&key)
         .map_err(|error| Failure::unavailable(format!("cannot make a key: {error}")))?;
     // A JSON string is also a valid YAML string.
-    let mut entry = format!("{}:\n  prefix: {}\n", args.name, serde_json::Value::from(&prefix[..]));
+    let mut entry =
+        format!("{}:\n  prefix: {}\n", yaml_key(&args.name), serde_json::Value::from(&prefix[..]));
     entry.extend(args.rate.map(|rate| format!("  rate: {rate}\n")));
     entry += &format!("  keys:\n{}", item_of(&pair, path, "    "));
     Access::check_issuers(&entry).map_err(Failure::invalid)?;
@@ -78,7 +100,13 @@ fn make_key(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    args.format.print(&entry, &serde_json::json!({ "key": path.to_string_lossy(), "entry": entry }))
+    let json = serde_json::json!({ "key": path.to_string_lossy(), "entry": entry });
+    args.format.print(&entry, &json).inspect_err(|_| {
+        // Without its entry, the key is of no use.
+        if args.file.is_none() {
+            drop(fs::remove_file(path));
+        }
+    })
 }
 
 /// A public key as an item of the list `keys`, with a comment that tells it from others.
@@ -147,6 +175,7 @@ fn with_key(text: &str, name: &str, item: &dyn Fn(&str) -> String) -> Option<Str
 fn sign(args: &TokenArgs, path: &Path) -> Result<(), Failure> {
     let SignedArgs { database, expires, quota, history_quota, no_create, .. } = &args.signed;
     let database = database.clone().unwrap_or_default();
+    let expires = expires.unwrap_or(DEFAULT_TTL);
     SegmentId::new(database.as_bytes())
         .map_err(|error| Failure::invalid(format!("--database: {error}")))?;
     if args.scope.iter().any(|scope| matches!(scope, ScopeArg::Monitor | ScopeArg::Admin)) {

@@ -41,7 +41,7 @@ pub(super) struct SegmentArgs {
     #[arg(long = "database", alias = "segment", value_name = "ID", conflicts_with_all = ["to", "partitions", "new_config", "clone"])]
     segment: Option<String>,
     /// Give it this id, which must be new, and leave the present database as it is
-    #[arg(long = "as", value_name = "ID", requires = "segment")]
+    #[arg(long = "as", value_name = "ID", requires = "segment", conflicts_with = "to")]
     new_id: Option<String>,
     /// URL of a node or proxy to ask, instead of any node of the configuration
     #[arg(short, long, value_name = "URL", requires = "segment")]
