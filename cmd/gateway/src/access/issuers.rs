@@ -23,7 +23,7 @@ use serde_yaml::Value;
 
 use super::{
     rate::Rate,
-    tokens::{check_name, legible_entries, mapping_of, present, requests},
+    tokens::{check_name, legible_entries, mapping_of, present, requests, without_text},
 };
 
 /// Most databases of an issuer whose requests are counted at once.
@@ -58,14 +58,16 @@ impl Issuer {
             .map_err(|error| format!("the name of an issuer is not text: {error}"))?;
         let read = || {
             check_name(&name)?;
-            let written = Written::deserialize(written).map_err(|error| error.to_string())?;
+            let written = Written::deserialize(written).map_err(|error| without_text(&error))?;
             let prefix = written.prefix.as_str().map(str::to_owned);
             let prefix =
                 prefix.ok_or("prefix: write a text in quotes; \"\" allows all databases")?;
             let keys =
                 written.keys.iter().map(|pem| public_key(pem)).collect::<Result<Vec<_>, _>>()?;
             if keys.is_empty() {
-                return Err("keys: the list is empty; `tako token --issuer` makes a key".to_owned());
+                return Err(
+                    "keys: the list is empty; `tako token --new-key` makes a key".to_owned()
+                );
             }
             let per_second = written.rate.as_ref().map(requests).transpose()?;
             Ok(Self { written, prefix, keys, per_second, rates: Mutex::default() })

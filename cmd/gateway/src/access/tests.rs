@@ -147,6 +147,24 @@ fn a_rate_is_kept_over_time_allows_a_second_at_once_and_outlives_a_reload() {
 }
 
 #[test]
+fn a_secret_in_the_wrong_file_is_not_repeated_in_the_error() {
+    let key = "-----BEGIN PRIVATE KEY-----\nSECRET\n-----END PRIVATE KEY-----\n";
+    let texts = [
+        key.to_owned(),
+        "SECRET\n".to_owned(),
+        "a: SECRET\n".to_owned(),
+        "a: {prefix: a/, keys: SECRET}".to_owned(),
+        "a: 'x\", expected SECRET'".to_owned(),
+    ];
+    for text in texts {
+        for check in [Access::check, Access::check_issuers] {
+            let error = check(&text).expect_err(&text);
+            assert!(error.contains("expected") && !error.contains("SECRET"), "{error}");
+        }
+    }
+}
+
+#[test]
 fn what_is_wrong_with_a_file_is_told_with_the_name_of_the_token() {
     let good = hex("x");
     let check = |text: String, wanted: &[&str]| {

@@ -124,7 +124,7 @@ impl Token {
     fn of_entry(name: &Value, written: &Value) -> Result<Self, String> {
         let name = String::deserialize(name)
             .map_err(|error| format!("the name of a token is not text: {error}"))?;
-        let written = Written::deserialize(written).map_err(|error| error.to_string());
+        let written = Written::deserialize(written).map_err(|error| without_text(&error));
         written.and_then(|it| it.checked(&name)).map_err(|reason| format!("{name}: {reason}"))
     }
 
@@ -169,8 +169,18 @@ pub(super) fn text_in(path: &Path) -> Result<String, TokensError> {
 }
 
 /// Unlike a Rust map, a [`Mapping`] refuses a name that occurs twice.
-pub(super) fn mapping_of(text: &str) -> Result<Mapping, serde_yaml::Error> {
-    serde_yaml::from_str(&tako_types::without_pairs(text))
+pub(super) fn mapping_of(text: &str) -> Result<Mapping, String> {
+    serde_yaml::from_str(&tako_types::without_pairs(text)).map_err(|error| without_text(&error))
+}
+
+/// An error without the misplaced text that serde quotes. That may be a token or a private key, and errors reach
+/// the log and the status.
+pub(super) fn without_text(error: &serde_yaml::Error) -> String {
+    let said = error.to_string();
+    match (said.split_once("string \""), said.rsplit_once("\", expected")) {
+        (Some((before, _)), Some((_, after))) => format!("{before}text, expected{after}"),
+        _ => said,
+    }
 }
 
 /// The entries that can be read in a text with errors. An entry begins with a line that is not indented.

@@ -200,8 +200,12 @@ impl<'a> Fields<'a> {
         known: &[&str],
     ) -> Result<Self, ConfigError> {
         let Data::Map(entries) = &value.data else {
+            // A file that is only text may be a token or a private key, and errors reach the status.
+            let is_only_text =
+                path.is_empty() && matches!(value.data, Data::Scalar { .. }) && !value.is_null();
+            let found = if is_only_text { "text".to_owned() } else { value.describe() };
             return Err(value
-                .error(path, format!("expected a map, not {}", value.describe()))
+                .error(path, format!("expected a map, not {found}"))
                 .remedy(format!("its keys are {}", known.join(", "))));
         };
         if let Some(entry) = entries.iter().find(|entry| !known.contains(&entry.key.as_str())) {

@@ -830,3 +830,9 @@ fn endings_of_files_are_checked_and_published_where_release_0_2_0_ignores_them()
         );
     }
 }
+
+#[test]
+fn a_token_in_place_of_the_file_is_not_repeated_in_the_error() {
+    let error = Config::parse("SECRET\n").expect_err("no map").to_string();
+    assert!(error.contains("expected a map") && !error.contains("SECRET"), "{error}");
+}
