@@ -10,9 +10,9 @@ use std::{
 
 use parking_lot::RwLock;
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
+    CertificateError, ClientConfig, RootCertStore, ServerConfig,
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, PrivateKeyDer, pem, pem::PemObject as _},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem, pem::PemObject as _},
     server::WebPkiClientVerifier,
 };
 use x509_cert::{Certificate, der::Decode as _};
@@ -56,6 +56,8 @@ struct Loaded {
     for_members: Arc<ServerConfig>,
     for_clients: Arc<ServerConfig>,
     valid_until: Option<u64>,
+    /// Why a member with the same authorities would refuse this certificate.
+    flaw: Option<&'static str>,
 }
 
 impl Certificates {
@@ -71,10 +73,15 @@ impl Certificates {
     /// Reads the files again. New connections use the new content.
     ///
     /// # Errors
-    /// As [`Certificates::open`]. The previous certificates stay in use.
+    /// As [`Certificates::open`], and if an expired or foreign certificate would replace a good one. The previous
+    /// certificates stay in use.
     pub fn reload(&self) -> Result<(), TlsError> {
         let loaded = Loaded::read(&self.folder)?;
-        *self.loaded.write() = loaded;
+        let mut in_use = self.loaded.write();
+        if let (None, Some(flaw)) = (in_use.flaw, loaded.flaw) {
+            return Err(content(&self.folder.join(CERTIFICATE), flaw));
+        }
+        *in_use = loaded;
         Ok(())
     }
 
@@ -130,10 +137,30 @@ impl Loaded {
         let valid_until = chain.iter().map(|one| valid_until(one)).min().flatten();
         Ok(Self {
             valid_until,
+            flaw: flaw(&provider, &roots, &chain),
             client: Arc::new(client(&provider, &roots, &chain, &key).map_err(unfit)?),
             for_members: Arc::new(server(&provider, Some(&roots), &chain, &key).map_err(unfit)?),
             for_clients: Arc::new(server(&provider, None, &chain, &key).map_err(unfit)?),
         })
+    }
+}
+
+/// A certificate that is not valid yet has no flaw, because its issuer's clock may be ahead, and nobody would read
+/// the file again.
+fn flaw(
+    provider: &Arc<CryptoProvider>,
+    roots: &Arc<RootCertStore>,
+    chain: &[CertificateDer<'static>],
+) -> Option<&'static str> {
+    use CertificateError::{BadSignature, ExpiredContext, UnknownIssuer};
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
+    let (own, others) = chain.split_first()?;
+    match verifier.build().ok()?.verify_client_cert(own, others, UnixTime::now()) {
+        Err(rustls::Error::InvalidCertificate(ExpiredContext { .. })) => Some("it has expired"),
+        Err(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
+            Some("no authority in ca.pem has signed it")
+        }
+        _ => None,
     }
 }
 
@@ -186,7 +213,8 @@ fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 fn unread(path: &Path, error: pem::Error) -> TlsError {
     match error {
         pem::Error::Io(source) => TlsError::File { path: path.to_owned(), source },
-        error => content(path, format!("it is not in PEM: {error}")),
+        // The other errors may quote a line of a private key.
+        _ => content(path, "it is not in PEM, or its end is missing"),
     }
 }
 

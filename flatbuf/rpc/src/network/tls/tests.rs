@@ -188,6 +188,22 @@ async fn a_reload_brings_new_certificates_and_one_that_fails_changes_nothing() {
     assert!(meet(server, old.certificates("a", LATER), "b:1").await.is_err());
 }
 
+#[tokio::test]
+async fn a_certificate_that_members_would_refuse_does_not_replace_a_good_one() {
+    let (ours, foreign) = (Authority::new(), Authority::new());
+    let folder = TempDir::new().expect("a folder");
+    ours.member(folder.path(), "b", LATER);
+    let server = Certificates::open(folder.path()).expect("whole");
+    for (signer, until, reason) in [(&ours, PAST, "has expired"), (&foreign, LATER, "no authority")]
+    {
+        signer.member(folder.path(), "b", until);
+        fs::write(folder.path().join("ca.pem"), &ours.pem).expect("written");
+        let error = server.reload().expect_err(reason).to_string();
+        assert!(error.contains("cert.pem") && error.contains(reason), "{error}");
+        assert_eq!(meet(server.clone(), ours.certificates("a", LATER), "b:1").await, Ok(()));
+    }
+}
+
 #[test]
 fn files_that_cannot_be_used_are_named_with_the_reason() {
     let authority = Authority::new();

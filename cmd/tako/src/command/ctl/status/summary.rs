@@ -55,6 +55,10 @@ impl Summary {
                 format!("the coordinator cannot use the object store: {why}; restore it")
             }),
         );
+        // Other nodes do not call its HTTP port, and keep their connections after a change of its certificate.
+        if best.is_some_and(is_whole) {
+            troubles.extend(nodes.iter().filter_map(unanswered));
+        }
         if !troubles.is_empty() && best.is_some_and(is_whole) {
             state = Some(format!("degraded: {}", troubles.remove(0)));
         }
@@ -94,6 +98,13 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 /// The nodes that a node calls silent.
 fn silent(node: &Value) -> impl Iterator<Item = &str> {
     list(&node["health"]["silent"]).map(id)
+}
+
+/// The trouble of a node that has an HTTP port, but does not answer there.
+fn unanswered(node: &Value) -> Option<String> {
+    let why =
+        node["why"].as_str().filter(|_| node["state"] == "silent" && node["http"].is_string())?;
+    Some(format!("{} does not answer this command: {why}", id(node)))
 }
 
 /// The troubles that a node knows of itself, in the words of the health.
@@ -145,6 +156,16 @@ mod tests {
             ["n1 does not reach n3", "n2 does not reach n3", "n3 does not reach n1, n2"]
         );
         assert!(!summary.lines[0].contains("silent"));
+    }
+
+    #[test]
+    fn a_node_that_only_its_peers_reach_is_a_trouble() {
+        let mut nodes = whole();
+        nodes[1] = json!({"id": "n2", "state": "silent", "http": "n2:80", "why": "refused"});
+        let summary = Summary::of(&Value::Null, &nodes);
+        assert_eq!(summary.lines, ["degraded: n2 does not answer this command: refused"]);
+        nodes[1]["http"] = Value::Null;
+        assert!(Summary::of(&Value::Null, &nodes).is_whole, "it needs no HTTP port");
     }
 
     #[test]
