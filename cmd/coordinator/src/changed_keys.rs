@@ -1,4 +1,4 @@
-//! Names the keys in which two configurations differ, for the log. Pure.
+//! Names the keys in which two configurations differ. Pure.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,8 @@ use serde_json::Value;
 use tako_types::config::Config;
 
 /// The paths of these keys, separated by commas. Values are left out, because some are secrets.
-pub(crate) fn changed_keys(old: &Config, new: &Config) -> String {
+#[must_use]
+pub fn changed_keys(old: &Config, new: &Config) -> String {
     changed_below("", &tree(old), &tree(new)).join(", ")
 }
 

@@ -53,6 +53,7 @@ pub use automatic::{
     scale::NodeGroup,
 };
 pub use backups::{BackupStore, RECORDS, Schedule, ScheduledBackups, newest_steps, step_all};
+pub use changed_keys::changed_keys;
 pub use coordinator::{Coordinator, CoordinatorOptions, InForce};
 pub use error::CoordinatorError;
 pub use member::{JoinError, Member, Meter, Ticket};

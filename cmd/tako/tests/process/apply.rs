@@ -36,7 +36,7 @@ fn a_file_grows_and_shrinks_the_cluster_and_changes_its_settings() {
 
     fs::write(&wanted, format!("{four}history: 7d\n")).expect("written");
     let said = cluster.must_order(&["ctl", "apply", path, "--defer-new-nodes"]);
-    assert!(said.contains("left for later; the settings have changed"), "{said}");
+    assert!(said.contains("left for later; the settings have changed (history)"), "{said}");
     let status = json(cluster.coordinator, "/status").expect("a status");
     for (port, _) in &cluster.nodes[..3] {
         let node = json(*port, "/cluster").expect("a status");
@@ -68,6 +68,24 @@ fn a_file_grows_and_shrinks_the_cluster_and_changes_its_settings() {
     let node = format!("127.0.0.1:{}", cluster.nodes[0].0);
     let said = String::from_utf8(tako(&["ctl", "config", "-c", &node]).stderr).expect("text");
     assert!(said.contains("not that of a node or proxy"), "{said}");
+}
+
+#[test]
+fn a_file_may_add_only_the_store_in_use_and_may_not_remove_it() {
+    let cluster = Cluster::started(3);
+    let without = fs::read_to_string(cluster.config()).expect("the file");
+    let apply = |store: &str| {
+        let path = cluster.var().with_extension("wanted.yaml");
+        fs::write(&path, format!("{without}{store}\n")).expect("written");
+        cluster.order(&["ctl", "apply", path.to_str().expect("text")])
+    };
+    let right = format!("store: file://{}/store", cluster.var().display());
+    let (code, said) = apply(&format!("{right}x"));
+    assert!(code == Some(2) && said.contains("the coordinator uses"), "{said}");
+    let (code, said) = apply(&format!("{right}/"));
+    assert!(code == Some(0) && said.contains("have changed (store)"), "{said}");
+    let (code, said) = apply("");
+    assert!(code == Some(2) && said.contains("the file has no store"), "{said}");
 }
 
 #[test]

@@ -10,13 +10,14 @@ use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, sync::Arc, ti
 
 use clap::Args;
 use serde_json::json;
+use tako_coordinator::changed_keys;
 use tako_types::{
     ErrorKind,
     config::{Config, Deployment, Published, format_duration, parse_duration},
 };
 use tokio::time::{sleep, timeout};
 
-use self::step::{Step, kept_settings, new_master, next, with_settings};
+use self::step::{Step, check_store, kept_settings, new_master, next, with_settings};
 use crate::{
     command::{
         check,
@@ -43,7 +44,7 @@ settings. If its nodes differ, the command moves the cluster there and waits for
 nodes that a running move leaves, that move is aborted. Settings that nodes read at their start still
 need a restart.
 
-The command checks the whole file before its first change, and refuses to give a running node an address
+The command checks the whole file before its first change, and refuses to give a running node an RPC address
 at which it does not answer. If it fails later, it says whether the settings have changed. At its end, it
 waits up to 15 s until all nodes that answer have the configuration.
 
@@ -140,6 +141,7 @@ impl Work {
         let view = self.coordinators.view().await?;
         let in_force = &view.published;
         check_cluster(&in_force.config, &self.file)?;
+        check_store(&in_force.config, view.status["store"].as_str(), &self.file)?;
         if in_force.migration.is_none() && !self.has_sent_settings {
             let order = with_settings(in_force, &self.file)?;
             self.check_file(in_force, &order).await?;
@@ -150,10 +152,11 @@ impl Work {
                     "warning: `{key}` stays as it is in force, because the file leaves it out"
                 );
             }
-            if self.coordinators.view().await?.published.config.sha256() != in_force.config.sha256()
-            {
+            let after = self.coordinators.view().await?.published.config;
+            if after.sha256() != in_force.config.sha256() {
+                let keys = changed_keys(&in_force.config, &after);
                 self.has_changed_settings = true;
-                self.changes.push("the settings have changed".to_owned());
+                self.changes.push(format!("the settings have changed ({keys})"));
             }
             return Ok(Step::Wait);
         }

@@ -46,6 +46,25 @@ pub(super) fn with_settings(in_force: &Published, file: &Config) -> Result<Confi
     })
 }
 
+/// Refuses a file with which nodes would miss their data at their next start. `used` is the coordinator's store.
+pub(super) fn check_store(
+    in_force: &Config,
+    used: Option<&str>,
+    file: &Config,
+) -> Result<(), Failure> {
+    match (&in_force.cluster.store, &file.cluster.store, used) {
+        (Some(present), None, _) => Err(Failure::invalid(format!(
+            "the file has no store, but the data are in `{}`; write that URL into the file",
+            present.url
+        ))),
+        (None, Some(wanted), Some(used)) if wanted.url != used => Err(Failure::invalid(format!(
+            "store.url: the coordinator uses `{used}`, the file says `{}`; write the first URL into the file",
+            wanted.url
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// The master after `order`, if it is another one or has another address. It must run, or nobody could take that back.
 pub(super) fn new_master<'a>(
     in_force: &Published,
