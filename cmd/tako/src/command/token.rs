@@ -111,7 +111,10 @@ pub(crate) fn run(args: &TokenArgs) -> Result<ExitCode, Failure> {
 /// Writes a token or a key to a file that only its owner can read. It never replaces a file.
 fn write_secret(path: &Path, what: &str, secret: &str) -> Result<(), Failure> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(secret.as_bytes())).map_err(|error| {
+    let fill = |mut file: fs::File| {
+        file.write_all(secret.as_bytes()).inspect_err(|_| drop(fs::remove_file(path)))
+    };
+    file.and_then(fill).map_err(|error| {
         let shown = path.display();
         Failure::invalid(match error.kind() {
             ErrorKind::AlreadyExists => {

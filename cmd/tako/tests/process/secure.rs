@@ -368,6 +368,19 @@ fn a_token_that_cannot_be_printed_is_reported_with_its_entry() {
 }
 
 #[test]
+fn a_token_that_cannot_be_saved_leaves_no_empty_file() {
+    let secrets = Secrets::new();
+    let script =
+        r#"trap '' XFSZ; ulimit -f 0; exec "$0" token app --scope read --file "$1" --out "$2""#;
+    let files = [secrets.path("tokens.yaml"), secrets.path("app")];
+    let ended =
+        Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_tako")]).args(&files).output();
+    let said = String::from_utf8(ended.expect("it runs").stderr).expect("text");
+    assert!(said.contains("cannot write the token"), "{said}");
+    assert!(!fs::exists(&files[1]).expect("a folder"), "it would block the next attempt");
+}
+
+#[test]
 fn a_prefix_that_opens_other_keys_than_it_seems_gets_a_warning() {
     let folder = TempDir::new().expect("a folder");
     let cases = [
