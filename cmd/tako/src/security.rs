@@ -5,7 +5,7 @@
 //!   `--insecure`. The port of `probes.rs` gives no access to anything, and is the exception.
 //! - Certificates and tokens are read again when their files change. Files with errors are logged. Old
 //!   certificates then stay in force; old tokens only if they stand unchanged in the file. A node also reports such a
-//!   file as damage, because it could not start with it.
+//!   file as damage, because it could not serve with it after a restart.
 //! - Secrets come from files or the environment, never from arguments, which every user of a machine can see.
 
 use std::{
