@@ -7,13 +7,14 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use tako_journal::{Blocking, Disk, Identity, IdentityError};
 use tako_types::{ClusterId, Incarnation, NodeId};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// Lead of the version ceiling over the clock, in microseconds. After a kill, a node starts at this
+/// Lead of the version ceiling over the clock, in microseconds. A node may start at this
 /// ceiling, so the lead must be well below the allowed drift.
 const VERSIONS_AHEAD_MICROS: u64 = 20_000_000;
 
@@ -22,8 +23,25 @@ const VERSIONS_AHEAD_MICROS: u64 = 20_000_000;
 const VERSIONS_STEP_MICROS: u64 = 1_000_000;
 
 /// Lead of the promise ceiling over a ballot, in microseconds. One write of the file serves
-/// conditional writes for this time, and a restart blocks plain writes for no longer.
-const PROMISES_AHEAD_MICROS: u64 = 10_000_000;
+/// conditional writes for this time, and a start waits for no longer.
+const PROMISES_AHEAD_MICROS: u64 = 2_000_000;
+
+/// The time above which a start issues its versions.
+///
+/// That is the ceiling only if the clock was set back, because the history dates a write by its version. Otherwise the
+/// clock has passed the earlier versions, and the start has an origin of its own.
+pub(crate) fn versions_floor_micros(identity: &Identity, now_micros: u64) -> u64 {
+    let ceiling = identity.clock_ceiling_micros;
+    let was_set_back = now_micros.saturating_add(VERSIONS_AHEAD_MICROS) <= ceiling;
+    if was_set_back { ceiling } else { ceiling.min(now_micros) }
+}
+
+/// The time for which a start waits, until the clock has passed the promises that it has forgotten. An earlier write
+/// would need a version above them, and the history would date it too late.
+pub(crate) fn wait_for_promises(identity: &Identity, now_micros: u64) -> Duration {
+    let ahead = identity.promise_ceiling_micros.saturating_sub(now_micros);
+    Duration::from_micros(ahead.min(PROMISES_AHEAD_MICROS))
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -127,8 +145,7 @@ impl IdentityKeeper {
         self.blocking.run(store).await
     }
 
-    /// Versions below this may be issued. The ceiling is on disk, and the next start continues from
-    /// it.
+    /// Versions below this may be issued. The ceiling is on disk, for [`versions_floor_micros`].
     #[must_use]
     pub fn clock_ceiling_micros(&self) -> u64 {
         self.clock_ceiling.load(Ordering::Acquire)

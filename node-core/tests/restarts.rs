@@ -3,9 +3,9 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use crate::common::{Cluster, eventually, get, one_bucket, put};
+use crate::common::{Cluster, eventually, get, key, one_bucket, put};
 use futures::future::join_all;
-use tako_flatbuf::NodeState;
+use tako_flatbuf::{NodeState, Request};
 use tako_journal::{
     FsDisk,
     fault::{Call, Fault, FaultDisk},
@@ -132,6 +132,31 @@ async fn an_old_volume_that_only_peers_know_of_does_not_vote() {
             let found = get(cluster.serving(node), &format!("k{n}")).await.expect("read");
             assert_eq!(found.as_deref(), Some("v"), "k{n} through {node}");
         }
+    }
+}
+
+/// The history dates a write by its version, so a revert would delete a value whose version is too high.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_version_is_ahead_of_the_clock_after_a_kill() {
+    let mut cluster = Cluster::new(&without_steps(1));
+    let disk = FaultDisk::new(Arc::new(FsDisk));
+    cluster.disk = Arc::new(disk.clone());
+    for run in 0..3 {
+        let node = Node::start(cluster.options("n1"), CancellationToken::new()).await;
+        let node = node.expect("a node starts");
+        eventually("it serves", async || node.replica.state() == NodeState::Serving).await;
+        let written = put(&node.serving, &format!("k{run}"), "v").await.expect("written").version;
+        assert!(written.micros <= SystemClock.now_micros(), "{written} in run {run}");
+        if run == 1 {
+            let (key, ballot) = (key("k2"), node.serving.clock().next());
+            let prepare = Request::Prepare { partition: key.partition(2), key, ballot };
+            node.replica.handle(prepare).await.expect("promised");
+        }
+        disk.fail_always(Call::Create, Fault::Error(io::ErrorKind::Other));
+        node.stop().await;
+        eventually("the folder is free", async || Arc::strong_count(&node) == 1).await;
+        drop(node);
+        disk.heal();
     }
 }
 

@@ -260,7 +260,7 @@ impl Engine {
     }
 
     /// The time of the highest version that was ahead of the clock when it arrived or was replayed; 0 if there was none.
-    /// For some seconds after a crash, versions begin at a node's ceilings. Clients may give such versions too.
+    /// Such versions come from clients, from wrong clocks, and from nodes of release 0.2.0 after a crash.
     #[must_use]
     pub fn ahead_micros(&self) -> u64 {
         self.memtable.ahead_micros.load(Ordering::Relaxed)

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     engine::{Engine, EngineOptions},
-    identity::IdentityKeeper,
+    identity::{IdentityKeeper, versions_floor_micros, wait_for_promises},
     machine::{MemoryBudgets, default_memory_bytes, disk_budget},
     membership::Membership,
 };
@@ -54,7 +54,8 @@ pub(super) async fn open(
         membership.learn(node, *incarnation);
     }
     let origin = origin_of(&options.id, options.clock.now_micros(), options.seed);
-    let clock = HybridClock::new(options.clock.clone(), origin, held.clock_ceiling_micros);
+    let floor_micros = versions_floor_micros(&held, now_micros);
+    let clock = HybridClock::new(options.clock.clone(), origin, floor_micros);
     let (engine, recovered) = open_engine(options, folder, configured, &held, &clock).await?;
     if recovered.created && (held.recovered || !held.refilled.is_empty()) {
         found.lost = Some("the journal's files are gone".to_owned());
@@ -82,6 +83,10 @@ pub(super) async fn open(
         found.lost = Some(format!("the journal is damaged: {damage:?}"));
         found.renew = true;
         found.damaged = true;
+    }
+    let wait = wait_for_promises(&held, options.clock.now_micros());
+    if !wait.is_zero() {
+        tokio::time::sleep(wait).await;
     }
     Ok((OpenedData { engine, identity, membership, clock }, found))
 }

@@ -70,7 +70,7 @@ impl<'a> Shown<'a> {
                 );
             }
             Event::BeginsLater(micros) => eprintln!(
-                "some values have timestamps ahead of the clock, as after a node's restart; so the revert begins only at {}",
+                "some values have timestamps ahead of the clock, so the revert begins only at {}",
                 format_time(micros)
             ),
             Event::Waits => eprintln!("waiting until the store has the present values"),
