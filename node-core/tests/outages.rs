@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     changes::template,
-    common::{Cluster, eventually, get, get_once, key, one_bucket, put},
+    common::{Cluster, eventually, get, get_once, key, one_bucket, put, write},
 };
 use tako_flatbuf::{Condition, NodeState, Request};
 use tako_journal::fault::MemDisk;
@@ -194,6 +194,10 @@ async fn away_at_a_restart_of_all_clients_are_told_that_the_nodes_wait_for_it() 
         let refusals = [
             get_once(serving, "k").await.expect_err("nobody votes"),
             put(serving, "k", "v").await.expect_err("nobody votes"),
+            serving
+                .put_with_retries(&write("k", "v"), 10 * SECOND)
+                .await
+                .expect_err("nobody votes"),
             serving.change(&change, 10 * SECOND).await.expect_err("nobody votes"),
         ];
         for refusal in refusals.map(|it| it.to_string()) {

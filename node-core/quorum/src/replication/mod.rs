@@ -100,7 +100,10 @@ pub enum RequestError {
         reason: String,
     },
     /// Too few replicas took a write; some may have taken it.
-    #[error("{got} of {need} replicas took the write; its outcome is unknown: {reason}")]
+    #[error(
+        "{} replicas took the write; its outcome is unknown: {reason}",
+        if got < need { format!("{got} of {need}") } else { got.to_string() }
+    )]
     TooFewAcks {
         /// Acknowledgements that arrived.
         got: usize,
@@ -268,8 +271,8 @@ impl QuorumClient {
         let _ = self.ceiling.set(ceiling);
     }
 
-    /// Issues a version that this node never issued before, in no earlier run either. That holds
-    /// even if the clock was set back, because the next start begins above the ceiling.
+    /// Issues a version that this node never issued before. It is below the ceiling, above which the next start
+    /// begins if the clock was set back.
     async fn issue(&self) -> Result<Version, RequestError> {
         let version = self.clock.next();
         if let Some(ceiling) = self.ceiling.get()

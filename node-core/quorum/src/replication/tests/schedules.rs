@@ -237,7 +237,10 @@ async fn a_write_that_too_few_ever_judge_fails_within_its_time() {
     assert_eq!(reason, "too many replicas are recovering");
     let short = Duration::from_millis(10);
     let error = fakes.serving.put(&write(), short).await.expect_err("no time to wait");
-    assert!(matches!(error, RequestError::Deadline(_)), "{error}");
+    assert_eq!(
+        error.to_string(),
+        "3 replicas took the write; its outcome is unknown: too many replicas are recovering"
+    );
 }
 
 #[tokio::test(start_paused = true)]

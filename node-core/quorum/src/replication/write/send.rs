@@ -102,7 +102,9 @@ impl QuorumClient {
                 (Ok(sent), _) => return sent,
                 (Err(Unjudged(count)), _) => *held.insert(count),
             };
-            let Some(pause) = pauses.next() else {
+            // A pause beyond the deadline would hide the reason behind a timeout.
+            let Some(pause) = pauses.next().filter(|it| Instant::now() + *it < context.until)
+            else {
                 let count = AckCount { got, need };
                 let (reason, stored) = (why_unjudged(how.0), MaybeStored::Some(count));
                 return WriteOutcome::TooFew(TooFew { count, reason, busy: false, stored });
