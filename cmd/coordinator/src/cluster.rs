@@ -4,7 +4,7 @@
 //! another store. A coordinator without a store learns the cluster from the nodes, once, and keeps it with its
 //! configurations.
 //!
-//! Invariant: a coordinator that knows its cluster publishes nothing in the store of another one.
+//! Invariant: a coordinator that knows its cluster publishes nothing in the store of another one, or in an emptied one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,10 @@ use tako_node_core::{
 use tako_types::{Lineage, NodeId, config::Published};
 use tokio::time::sleep;
 
-use crate::{ConfigStore, CoordinatorError, CoordinatorOptions, files::Files, state::Shared};
+use crate::{
+    ConfigStore, CoordinatorError, CoordinatorOptions, Created, StoreError, document::Document,
+    files::Files, state::Shared,
+};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -48,6 +51,23 @@ pub(crate) async fn at_start(
             found: found.map(|found| found.id),
         })),
     }
+}
+
+/// Creates the configuration that follows `before`, which names its cluster if that is known.
+pub(crate) async fn create_next(
+    store: &dyn ConfigStore,
+    before: Option<&Published>,
+    next: &Document,
+) -> Result<Created, StoreError> {
+    // With a configuration in it, the store would no longer count as empty, so `--accept-loss` and restores would refuse it.
+    if before.is_some_and(|it| it.cluster.is_some())
+        && store.cluster(None).await?.is_none()
+        && store.latest().await?.is_none()
+    {
+        let url = store.url();
+        return Err(StoreError::new(format!("{url} was emptied; put its newest copy back")));
+    }
+    store.create(next.published.epoch.number, next.bytes.clone()).await
 }
 
 /// Puts the configuration in force into a store that has lost it. Backups, restores and new nodes need it there.

@@ -95,7 +95,7 @@ pub(crate) async fn publish(
             *file_authority = trying;
         }
         if let Some(store) = &options.store
-            && store.create(number, document.bytes.clone()).await? == Created::Exists
+            && cluster::create_next(store.as_ref(), published, &document).await? == Created::Exists
         {
             let (_, bytes) = store
                 .latest()

@@ -458,7 +458,8 @@ impl Publisher {
             lay_out(&self.options, (config, migration), succession, number, Some(in_force.clone()))
                 .await?;
         if let Some(store) = &self.options.store
-            && store.create(number, document.bytes.clone()).await? == Created::Exists
+            && cluster::create_next(store.as_ref(), Some(&in_force.published), &document).await?
+                == Created::Exists
         {
             self.follow().await?;
             return Ok(());

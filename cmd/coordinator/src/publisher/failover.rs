@@ -4,7 +4,9 @@
 //! ignored until it changes, as after any configuration of another coordinator.
 
 use super::{PollResult, Publisher};
-use crate::{CoordinatorError, Created, failover::succession, publish::lay_out};
+use crate::{
+    CoordinatorError, Created, cluster::create_next, failover::succession, publish::lay_out,
+};
 
 impl Publisher {
     /// Follows the store, and then takes over if the master in force is gone.
@@ -26,7 +28,7 @@ impl Publisher {
             ((config, before.migration.clone()), before.epoch.number.saturating_add(1));
         let document =
             lay_out(&self.options, next, succession, number, Some(in_force.clone())).await?;
-        if store.create(number, document.bytes.clone()).await? == Created::Yes {
+        if create_next(store.as_ref(), Some(before), &document).await? == Created::Yes {
             tracing::warn!("this coordinator takes over from the master {master}: {why}");
         }
         // The same step ends a takeover whose answer was lost, or that another standby won.

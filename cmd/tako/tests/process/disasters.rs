@@ -45,6 +45,22 @@ fn a_lost_store_is_refused_until_the_loss_is_accepted() {
 }
 
 #[test]
+fn a_change_of_the_configuration_waits_while_the_store_is_empty() {
+    let mut cluster = Cluster::started(1);
+    assert!(cluster.stop().success());
+    cluster.start_by_hand("coordinator", "c1");
+    let status = || json(cluster.coordinator, "/status");
+    wait_for("the coordinator", status);
+    let (store, away) = (cluster.var().join("store"), cluster.var().join("away"));
+    fs::rename(&store, &away).expect("moved");
+    fs::create_dir(&store).expect("a folder");
+    cluster.configure("2s", 1);
+    wait_for("the refusal", || status()?["last_error"].as_str()?.contains("emptied").then_some(()));
+    fs::rename(&away, &store).expect("the store is still empty");
+    wait_for("the change", || (status()?["epoch"]["number"] == 2).then_some(()));
+}
+
+#[test]
 fn a_restored_cluster_starts_backwards_and_without_its_joined_node() {
     let mut cluster = Cluster::started(1);
     let joined = cluster.join("a");
