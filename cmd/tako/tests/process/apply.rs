@@ -36,7 +36,7 @@ fn a_file_grows_and_shrinks_the_cluster_and_changes_its_settings() {
 
     fs::write(&wanted, format!("{four}history: 7d\n")).expect("written");
     let said = cluster.must_order(&["ctl", "apply", path, "--defer-new-nodes"]);
-    assert!(said.contains("left for later; the settings have changed (history)"), "{said}");
+    assert!(said.contains("left for later; the settings have changed (history from "), "{said}");
     let status = json(cluster.coordinator, "/status").expect("a status");
     for (port, _) in &cluster.nodes[..3] {
         let node = json(*port, "/cluster").expect("a status");

@@ -110,7 +110,7 @@ fn a_new_coordinator_says_what_its_file_changes_and_saves_the_former_configurati
     assert_eq!(start_new_coordinator(&mut cluster, &edited)["epoch"]["number"], 2);
     wait_for("the warning", || {
         let log = fs::read_to_string(cluster.var().join("log/c1.log")).ok()?;
-        log.contains("It changes snapshot.interval. ").then_some(())
+        log.contains("It changes snapshot.interval from ").then_some(())
     });
     go_back(&cluster, &former);
 }
@@ -134,7 +134,7 @@ fn a_coordinator_names_the_keys_that_were_changed_while_it_was_stopped_and_can_g
     cluster.start_by_hand("coordinator", "c1");
     wait_for("the changed key in the log", || {
         let log = fs::read_to_string(cluster.var().join("log/c1.log")).ok()?;
-        log.contains(r#"changes="snapshot.interval""#).then_some(())
+        log.contains(r#"changes="snapshot.interval from "#).then_some(())
     });
     go_back(&cluster, &former);
 }

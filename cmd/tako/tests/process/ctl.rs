@@ -283,7 +283,7 @@ fn the_replacement_of_a_running_node_warns_and_its_hint_undoes_it() {
     let said = cluster.must_order(&["ctl", "replace", "--no-wait", "n2", &place]);
     let (_, hint) = said.lines().find_map(|it| it.split_once("To undo this: tako ")).expect(&said);
     let said = must_paste(hint);
-    assert!(said.contains("Done: n2 serves at"), "{said}");
+    assert!(said.contains("Done: n2 serves at") && said.contains("(HTTP: "), "{said}");
 }
 
 #[test]

@@ -80,6 +80,9 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
     let warning =
         running_warning(&args.common.coordinators, &coordinators, in_force, &node, &address).await;
     let status = coordinators.order(&view, &config).await?;
+    let nodes = config.active_deployment().buckets.iter().flat_map(|bucket| &bucket.nodes);
+    let http = nodes.filter(|it| it.id == node).find_map(|it| it.http_address());
+    let place = http.map_or(address.clone(), |http| format!("{address} (HTTP: {http})"));
     if let Some(warning) = warning {
         eprintln!("warning: {warning}");
     }
@@ -94,9 +97,9 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
             &json!({ "node": node.as_str(), "address": address, "epoch": status["epoch"] }),
         )?,
         (Output::Text, true) => {
-            print(&format!("{node} is at {address} from now on; start it there."))?
+            print(&format!("{node} is at {place} from now on; start it there."))?
         }
-        (Output::Text, false) => print(&format!("Done: {node} serves at {address}."))?,
+        (Output::Text, false) => print(&format!("Done: {node} serves at {place}."))?,
     }
     Ok(ExitCode::SUCCESS)
 }
