@@ -43,9 +43,7 @@ impl Http {
         // Proxy settings of the environment are ignored, because they are meant for the internet, not for the
         // cluster.
         let mut builder = Client::builder().no_proxy();
-        let certificates = ask.tls.open()?;
-        if let Some(certificates) = &certificates {
-            let config = rustls::ClientConfig::clone(&certificates.client());
+        if let Some(config) = ask.tls.client()? {
             builder = builder.tls_backend_preconfigured(config);
         }
         if let Some(token) = ask.token()? {
@@ -56,7 +54,7 @@ impl Http {
             said.set_sensitive(true);
             builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, said)]));
         }
-        let scheme = if certificates.is_some() { "https" } else { "http" };
+        let scheme = if ask.tls.tls.is_some() { "https" } else { "http" };
         Ok(Self { client: builder.build().map_err(failed)?, scheme, cluster: None })
     }
 

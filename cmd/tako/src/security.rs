@@ -17,6 +17,7 @@ use std::{
 };
 
 use clap::Args;
+use rustls::ClientConfig;
 use tako_flatbuf::{Certificates, Listener, Network, TlsError, TlsListener, TlsNetwork};
 use tako_gateway::{Access, Hosts, TokensError, digest_of};
 use tako_node_core::findings::Findings;
@@ -40,7 +41,7 @@ const TOKEN_VARIABLE: &str = "TAKO_TOKEN";
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct TlsArgs {
     /// Folder with ca.pem, cert.pem and key.pem: use TLS for all connections, and accept members of the
-    /// cluster by a certificate of that authority
+    /// cluster by a certificate of that authority. A command that asks only nodes or proxies needs just ca.pem
     #[arg(long, value_name = "DIR", env = "TAKO_TLS")]
     pub(crate) tls: Option<PathBuf>,
 }
@@ -49,6 +50,22 @@ impl TlsArgs {
     pub(crate) fn open(&self) -> Result<Option<Arc<Certificates>>, Failure> {
         let opened = self.tls.as_deref().map(Certificates::open).transpose();
         opened.map_err(|error: TlsError| Failure::new(ErrorKind::Invalid, error.to_string()))
+    }
+
+    /// The settings of a command's HTTP client. Nodes and proxies ask it for no certificate, so `ca.pem` may come alone.
+    pub(crate) fn client(&self) -> Result<Option<ClientConfig>, Failure> {
+        let has_own = |path: &Path| ["cert.pem", "key.pem"].iter().any(|it| path.join(it).exists());
+        let Some(path) = self.tls.as_deref().filter(|path| !has_own(path)) else {
+            return Ok(self
+                .open()?
+                .map(|certificates| ClientConfig::clone(&certificates.client())));
+        };
+        let roots = tako_data::authorities(path).map_err(|it| Failure::invalid(it.to_string()))?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Failure::invalid(format!("cannot use TLS: {error}")))?;
+        Ok(Some(builder.with_root_certificates(roots).with_no_client_auth()))
     }
 }
 

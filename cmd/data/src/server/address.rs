@@ -141,7 +141,11 @@ fn text_in(path: &Path) -> Result<String> {
     text.map_err(|error| DataError::invalid(format!("cannot read {}: {error}", shown_path(path))))
 }
 
-fn authorities(path: &Path) -> Result<RootCertStore> {
+/// Reads the authorities in a file, or in a folder's `ca.pem`.
+///
+/// # Errors
+/// [`DataError`] if it cannot be read, or has no certificate.
+pub fn authorities(path: &Path) -> Result<RootCertStore> {
     let path = if path.is_dir() { path.join("ca.pem") } else { path.to_owned() };
     let (text, mut roots) = (text_in(&path)?, RootCertStore::empty());
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).map_while(|it| it.ok());

@@ -102,7 +102,7 @@ pub(crate) enum Refusal {
     /// The token's prefixes, given here in words, do not cover this key.
     Key(String),
     /// The token's prefixes, given here in words, do not cover the id of this database.
-    Id(String),
+    Id { id: String, prefixes: String },
     /// The token exceeds its rate; the client may retry after this time.
     Rate(Duration),
 }
@@ -117,9 +117,9 @@ impl std::fmt::Display for Refusal {
             ),
             Self::Scope(scope) => write!(f, "the token lacks the scope `{}`", scope.as_str()),
             Self::Key(prefixes) => write!(f, "{OTHER_KEYS}: those that begin with {prefixes}"),
-            Self::Id(prefixes) => write!(
+            Self::Id { id, prefixes } => write!(
                 f,
-                "{OTHER_KEYS}: a database's name must begin with {prefixes}, and a driver's URL needs its final slash, which is no part of the name"
+                "{OTHER_KEYS}: a database's name must begin with {prefixes}, but this one is `{id:.100}`. A driver's URL needs its final slash, which is no part of the name"
             ),
             Self::Rate(_) => f.write_str("the token makes more requests than it may"),
         }
@@ -351,7 +351,8 @@ impl Grant {
     pub(crate) fn may_use(&self, scope: Scope, id: &[u8]) -> Result<(), Refusal> {
         match &self.token {
             Shown::OfFile(token) if token.has(scope) && !token.covers(id) => {
-                Err(Refusal::Id(token.prefixes_in_words()))
+                let id = String::from_utf8_lossy(id).escape_debug().to_string();
+                Err(Refusal::Id { id, prefixes: token.prefixes_in_words() })
             }
             Shown::OfFile(_) => self.may_touch(scope, id),
             Shown::Signed(token) if token.database.as_bytes() != id => Err(Refusal::Database),

@@ -56,7 +56,7 @@ impl Scope {
 #[non_exhaustive]
 pub enum TokensError {
     /// The file cannot be read.
-    #[error("cannot read the tokens in {path}: {source}")]
+    #[error("cannot read {path}: {source}")]
     File {
         /// Its path.
         path: String,

@@ -200,8 +200,11 @@ fn unauthenticated(text: &str) -> Problem {
 pub(super) fn refused(refusal: &Refusal) -> Problem {
     let text = refusal.to_string();
     match refusal {
-        Refusal::Unknown | Refusal::Invalid(_) => unauthenticated(&text),
-        Refusal::Scope(_) | Refusal::Key(_) | Refusal::Id(_) | Refusal::Database => {
+        Refusal::Unknown => unauthenticated(&format!(
+            "{text}; check that it is whole, and that the server's file of tokens has it"
+        )),
+        Refusal::Invalid(_) => unauthenticated(&text),
+        Refusal::Scope(_) | Refusal::Key(_) | Refusal::Id { .. } | Refusal::Database => {
             forbidden(refusal)
         }
         Refusal::Rate(wait) => Problem::new(StatusCode::TOO_MANY_REQUESTS, "too many requests")

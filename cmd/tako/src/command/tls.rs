@@ -6,6 +6,7 @@
 use std::{
     fs::{self, OpenOptions},
     io::Write as _,
+    net::IpAddr,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -16,8 +17,14 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
+use tako_data::quoted;
 use tako_types::{ErrorKind, text_of};
+use x509_cert::{
+    Certificate,
+    der::Decode as _,
+    ext::pkix::{SubjectAltName, name::GeneralName},
+};
 
 use super::output::Output;
 use crate::failure::Failure;
@@ -33,7 +40,7 @@ Examples:
   tako tls create certs --host localhost --host 127.0.0.1       for a test on this machine
   tako tls create certs --host '*.tako.internal'                one certificate for all machines
   tako tls create n1 --authority certs --host n1.tako.internal  one for each machine, same authority
-  tako tls create certs --host '*.tako.internal' --renew        replace one before it expires
+  tako tls create certs --renew                                 replace one before it expires
 
 Start each process with --tls DIR. It needs ca.pem, cert.pem and key.pem there, but not ca-key.pem.";
 
@@ -57,8 +64,9 @@ struct CertificateArgs {
     /// Folder for ca.pem, cert.pem and key.pem
     #[arg(value_name = "DIR")]
     folder: PathBuf,
-    /// Name or address by which others connect to the process; repeat it for several
-    #[arg(long, value_name = "HOST", required = true, value_parser = host)]
+    /// Name or address by which others connect to the process; repeat it for several [default with --renew: those of the
+    /// existing certificate]
+    #[arg(long, value_name = "HOST", required_unless_present = "renew", value_parser = host)]
     host: Vec<String>,
     /// Folder with the ca.pem and ca-key.pem of an existing authority [default: DIR]
     #[arg(long, value_name = "DIR")]
@@ -89,17 +97,23 @@ fn host(text: &str) -> Result<String, String> {
 pub(crate) fn run(args: &TlsCommandArgs) -> Result<ExitCode, Failure> {
     let TlsCommand::Create(args) = &args.command;
     let authority_folder = args.authority.as_ref().unwrap_or(&args.folder);
-    make(&args.folder)?;
     let (certificate, key) = (args.folder.join("cert.pem"), args.folder.join("key.pem"));
     if !args.renew && (certificate.exists() || key.exists()) {
         let text = format!("{} exists already; --renew replaces it", certificate.display());
         return Err(Failure::new(ErrorKind::Conflict, text));
     }
+    let former = hosts_in(&certificate);
+    let hosts = if args.host.is_empty() { &former } else { &args.host };
+    let Some(first) = hosts.first() else {
+        let text = format!("{} is missing or names no host; give --host", certificate.display());
+        return Err(Failure::invalid(text));
+    };
+    make(&args.folder)?;
     let (issuer, authority) = authority(authority_folder)?;
     let pair = KeyPair::generate().map_err(unmade)?;
-    let mut params = CertificateParams::new(args.host.clone())
+    let mut params = CertificateParams::new(hosts.clone())
         .map_err(|error| Failure::invalid(format!("--host: {error}; use names or addresses")))?;
-    params.distinguished_name.push(DnType::CommonName, format!("tako {}", args.host[0]));
+    params.distinguished_name.push(DnType::CommonName, format!("tako {first}"));
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -112,16 +126,46 @@ pub(crate) fn run(args: &TlsCommandArgs) -> Result<ExitCode, Failure> {
     }
     write(&certificate, &signed.pem(), 0o644, true)?;
     write(&key, &pair.serialize_pem(), 0o600, true)?;
+    for lost in former.iter().filter(|it| !hosts.iter().any(|host| host.eq_ignore_ascii_case(it))) {
+        eprintln!(
+            "warning: the former certificate named {lost}, and this one does not; if that is a mistake, repeat the \
+             command and add --host {}",
+            quoted(lost)
+        );
+    }
+    let next = match former.is_empty() {
+        true => format!("start the processes with --tls {}", args.folder.display()),
+        false => {
+            "running processes take it when it is in their folder, together with key.pem".to_owned()
+        }
+    };
     let text = format!(
-        "{} is a certificate for {} until {until}; start the processes with --tls {}",
+        "{} is a certificate for {} until {until}; {next}",
         certificate.display(),
-        args.host.join(", "),
-        args.folder.display()
+        hosts.join(", ")
     );
     let [certificate, key] = [certificate, key].map(|path| path.display().to_string());
-    let json = serde_json::json!({ "certificate": certificate, "key": key, "hosts": args.host, "until": until.to_string() });
+    let json = serde_json::json!({ "certificate": certificate, "key": key, "hosts": hosts, "until": until.to_string() });
     args.format.print(&text, &json)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The names and addresses in a certificate; none if it cannot be read.
+fn hosts_in(path: &Path) -> Vec<String> {
+    let host = |name: GeneralName| match name {
+        GeneralName::DnsName(name) => Some(name.to_string()),
+        GeneralName::IpAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from));
+            address.ok().map(|it| it.to_string())
+        }
+        _ => None,
+    };
+    let names = || {
+        let certificate = Certificate::from_der(&CertificateDer::from_pem_file(path).ok()?).ok()?;
+        certificate.tbs_certificate().get_extension::<SubjectAltName>().ok()?
+    };
+    names().into_iter().flat_map(|(_, names)| names.0).filter_map(host).collect()
 }
 
 /// Reads the authority in a folder, or creates it if there is none.

@@ -39,6 +39,10 @@ impl HttpError {
         let cause = innermost(error);
         if error.is_builder() {
             Self::Malformed(cause)
+        } else if cause.contains("CertificateRequired") {
+            Self::Unreachable(
+                "it accepts only members of the cluster, so the folder of --tls needs cert.pem and key.pem".to_owned(),
+            )
         } else if error.is_connect() && cause.contains("InvalidContentType") {
             Self::Unreachable("it does not use TLS, but this command does".to_owned())
         } else if error.is_connect() {
@@ -82,9 +86,13 @@ impl HttpError {
         }
     }
 
-    /// The failure of a command whose `--url` seems to be wrong.
+    /// The failure of a command whose `--url` or `--tls` seems to be wrong.
     pub(crate) fn cannot_reach(&self, url: &str) -> Failure {
-        Failure::unavailable(format!("cannot reach {url}: {self}; name a node or proxy with --url"))
+        let cure = match self.to_string().contains("UnknownIssuer") {
+            true => "give the cluster's ca.pem with --tls",
+            false => "name a node or proxy with --url",
+        };
+        Failure::unavailable(format!("cannot reach {url}: {self}; {cure}"))
     }
 }
 

@@ -138,7 +138,34 @@ fn a_guarded_cluster_serves_those_who_show_who_they_are_and_nobody_else() {
     let (code, said) = ask("certs", None, &bench);
     assert!(code != Some(0) && said.contains("401"), "{code:?} {said}");
 
+    // The shell needs only the authority, as a file or in a folder.
+    fs::create_dir(secrets.path("client")).expect("a folder");
+    fs::copy(secrets.path("certs/ca.pem"), secrets.path("client/ca.pem")).expect("copied");
+    for trusted in ["client", "client/ca.pem"] {
+        let (code, said) = ask(
+            trusted,
+            Some("shop"),
+            &[
+                "sql",
+                "-w",
+                "cart/db",
+                "-c",
+                "CREATE TABLE IF NOT EXISTS t (a)",
+                "-c",
+                "SELECT 6 * 7",
+            ],
+        );
+        assert!(code == Some(0) && said.contains("42"), "{code:?} {said}");
+    }
+    let (code, said) = ask("client", Some("shop"), &["sql", "-w", "other", "-c", "SELECT 1"]);
+    assert!(code == Some(2) && said.contains("`other`"), "{code:?} {said}");
+    let untrusted = tako(&["sql", "--url", &url, "-w", "cart/db", "-c", "SELECT 1"]);
+    let said = String::from_utf8_lossy(&untrusted.stderr);
+    assert!(said.contains("ca.pem with --tls") && !said.contains("--url"), "{said}");
+
     // Access of members and operators.
+    let (code, said) = secrets.run("client", Some("root"), &["ctl", "status", "-c", &coordinator]);
+    assert!(code != Some(0) && said.contains("cert.pem"), "{code:?} {said}");
     must(&["tls", "create", &secrets.path("strangers"), "--host", "127.0.0.1"]);
     let status = ["ctl", "status", "-c", &coordinator];
     assert_eq!(secrets.run("certs", Some("eye"), &status).0, Some(0));
@@ -178,8 +205,7 @@ fn a_guarded_cluster_serves_those_who_show_who_they_are_and_nobody_else() {
     });
 
     // Changed certificates and tokens take effect without a restart.
-    let renew = ["--host", "127.0.0.1", "--host", "localhost", "--renew"];
-    must(&[&["tls", "create", &certs], &renew[..]].concat());
+    must(&["tls", "create", &certs, "--renew"]);
     let left: String = fs::read_to_string(&tokens).expect("tokens");
     let (before, after) = left.split_once("shop:").expect("it was made");
     let (_, rest) = after.split_once("eye:").expect("made after it");
@@ -262,7 +288,7 @@ fn secrets_that_cannot_be_used_and_ports_without_are_refused_with_the_reason() {
     let (certs, tokens) = (secrets.path("certs"), secrets.path("tokens.yaml"));
     let missing = secrets.path("missing");
     check(&["--tls", &missing], &["cannot read", "ca.pem"]);
-    check(&["--tokens", &missing], &["cannot read the tokens", "missing"]);
+    check(&["--tokens", &missing], &["cannot read", "missing"]);
     check(&["--tokens", &secrets.path("root")], &["root", "NAME: {sha256"]);
     check(&["--host", "0.0.0.0"], &["--tls and --tokens", "--insecure"]);
     check(&["--host", "0.0.0.0", "--tls", &certs], &["--tls and --tokens"]);
@@ -417,6 +443,19 @@ fn no_certificate_is_made_for_a_host_that_no_client_would_accept() {
     for host in ["*.tako.internal", "n1.internal", "node_1", "10.0.0.1", "::1"] {
         assert!(create(host).status.success(), "{host}");
     }
+}
+
+#[test]
+fn a_renewed_certificate_keeps_its_hosts_or_names_those_that_it_loses() {
+    let folder = TempDir::new().expect("a folder");
+    let certs = folder.path().join("certs").display().to_string();
+    let renew = ["tls", "create", &certs, "--renew"];
+    assert_eq!(tako(&renew).status.code(), Some(2));
+    must(&["tls", "create", &certs, "--host", "*.a.b", "--host", "10.0.0.1", "--host", "::1"]);
+    let said = must(&renew);
+    assert!(said.contains("for *.a.b, 10.0.0.1, ::1 until") && !said.contains("warning"), "{said}");
+    let said = must(&[&renew[..], &["--host", "10.0.0.1", "--host", "::1"]].concat());
+    assert!(said.contains("add --host '*.a.b'") && said.matches("warning").count() == 1, "{said}");
 }
 
 #[test]

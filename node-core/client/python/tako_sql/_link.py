@@ -18,6 +18,8 @@ from tako_sql._errors import InterfaceError
 
 #: Seconds before each further attempt of a request that the cluster could not answer.
 PAUSES = (0, 0.1, 0.5, 2)
+#: The start of the answer that a port with TLS gives to plain HTTP.
+_TLS_ALERT = "\x15\x03"
 
 
 class Unanswered(Exception):
@@ -29,6 +31,14 @@ class Unanswered(Exception):
         self.may_have_arrived = may_have_arrived
 
 
+def _trusting(cafile: str | None) -> ssl.SSLContext:
+    try:
+        return ssl.create_default_context(cafile=cafile)
+    except OSError as error:
+        # The error keeps its class, which programs may catch.
+        raise type(error)(error.errno, f"cannot read cafile {cafile}: {error.strerror}") from None
+
+
 class Link:
     """An HTTP connection. Use it only within `held`."""
 
@@ -37,7 +47,7 @@ class Link:
         self.address = urllib.parse.urlsplit(url if "://" in url else f"http://{url}")
         if self.address.scheme not in ("http", "https"):
             raise InterfaceError(f"{url} is no HTTP address; begin it with http:// or https://")
-        self._tls = ssl.create_default_context(cafile=cafile) if self.address.scheme == "https" else None
+        self._tls = _trusting(cafile) if self.address.scheme == "https" else None
         token = token or os.environ.get("TAKO_TOKEN")
         self._headers = {"Authorization": f"Bearer {token.strip()}"} if token else {}
         self.timeout = timeout
@@ -69,6 +79,9 @@ class Link:
             return response.status, response.read()
         except (OSError, http.client.HTTPException) as error:
             self.close()
+            if isinstance(error, http.client.BadStatusLine) and str(error).startswith(_TLS_ALERT):
+                reason = ConnectionRefusedError("it uses TLS; write https://, and give cafile")
+                raise Unanswered(self.server, reason, may_have_arrived=False) from None
             raise Unanswered(self.server, error, may_have_arrived=connection is not None) from None
         except BaseException:
             # Also after Ctrl-C. The next request would read this one's answer.

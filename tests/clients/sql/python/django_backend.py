@@ -210,5 +210,11 @@ class Backend(unittest.TestCase):
             list(map(action, threads))
         self.assertEqual(Group.objects.get(id=group.id).name, "20")
 
+    def test_the_shell_gets_the_authority(self):
+        default = connections["default"]
+        secure = {**default.settings_dict, "OPTIONS": {"cafile": "/etc/ca.pem"}}
+        command, _ = default.client.settings_to_cmd_args_env(secure, [])
+        self.assertEqual(command[3:], [f"https://127.0.0.1:{PORT}", "-w", "django", "--tls", "/etc/ca.pem"])
+
 
 unittest.main()

@@ -85,6 +85,20 @@ def losing_answers(losses):
 
 
 class Driver(unittest.TestCase):
+    def test_mistakes_with_tls_are_named(self):
+        class Secure(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                self.rfile.read(int(self.headers["Content-Length"]))
+                self.wfile.write(b"\x15\x03\x03\x00\x02\x02\x32")
+
+        with http.server.HTTPServer(("127.0.0.1", 0), Secure) as server:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            with self.assertRaisesRegex(db.OperationalError, "it uses TLS"):
+                connect("any", f"127.0.0.1:{server.server_port}").execute("SELECT 1")
+            server.shutdown()
+        with self.assertRaisesRegex(FileNotFoundError, "cafile /missing/ca.pem"):
+            db.connect(f"https://{ADDRESS}/db/any/", cafile="/missing/ca.pem")
+
     def test_results_counts_and_errors_are_those_of_sqlite3(self):
         def outcome(connection, sql, parameters=()):
             try:

@@ -5,15 +5,16 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use parking_lot::RwLock;
 use rustls::{
     CertificateError, ClientConfig, RootCertStore, ServerConfig,
+    client::verify_server_name,
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem, pem::PemObject as _},
-    server::WebPkiClientVerifier,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem, pem::PemObject as _},
+    server::{ParsedCertificate, WebPkiClientVerifier},
 };
 use x509_cert::{Certificate, der::Decode as _};
 
@@ -48,6 +49,8 @@ pub enum TlsError {
 pub struct Certificates {
     folder: PathBuf,
     loaded: RwLock<Loaded>,
+    /// The host by which others connect to this process.
+    host: OnceLock<ServerName<'static>>,
 }
 
 #[derive(Debug, Clone)]
@@ -55,6 +58,7 @@ struct Loaded {
     client: Arc<ClientConfig>,
     for_members: Arc<ServerConfig>,
     for_clients: Arc<ServerConfig>,
+    own: CertificateDer<'static>,
     valid_until: Option<u64>,
     /// Why a member with the same authorities would refuse this certificate.
     flaw: Option<&'static str>,
@@ -67,19 +71,30 @@ impl Certificates {
     /// [`TlsError`], which names the file and the problem.
     pub fn open(folder: &Path) -> Result<Arc<Self>, TlsError> {
         let loaded = RwLock::new(Loaded::read(folder)?);
-        Ok(Arc::new(Self { folder: folder.to_owned(), loaded }))
+        Ok(Arc::new(Self { folder: folder.to_owned(), loaded, host: OnceLock::new() }))
+    }
+
+    /// Notes the host by which others connect to this process, so that no reload loses it. The first call counts.
+    pub(super) fn keep_host(&self, host: &str) {
+        if let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()) {
+            let _ = self.host.set(name);
+        }
     }
 
     /// Reads the files again. New connections use the new content.
     ///
     /// # Errors
-    /// As [`Certificates::open`], and if an expired or foreign certificate would replace a good one. The previous
-    /// certificates stay in use.
+    /// As [`Certificates::open`], and if a certificate would replace a good one although it is expired, foreign or for
+    /// another host. The previous certificates stay in use.
     pub fn reload(&self) -> Result<(), TlsError> {
         let loaded = Loaded::read(&self.folder)?;
         let mut in_use = self.loaded.write();
         if let (None, Some(flaw)) = (in_use.flaw, loaded.flaw) {
             return Err(content(&self.folder.join(CERTIFICATE), flaw));
+        }
+        if let Some(host) = self.host.get().filter(|it| in_use.is_for(it) && !loaded.is_for(it)) {
+            let reason = format!("it is not for the host {}", host.to_str());
+            return Err(content(&self.folder.join(CERTIFICATE), reason));
         }
         *in_use = loaded;
         Ok(())
@@ -112,6 +127,12 @@ impl Certificates {
 }
 
 impl Loaded {
+    fn is_for(&self, host: &ServerName<'_>) -> bool {
+        ParsedCertificate::try_from(&self.own)
+            .and_then(|own| verify_server_name(&own, host))
+            .is_ok()
+    }
+
     fn read(folder: &Path) -> Result<Self, TlsError> {
         let (authority_path, certificate_path) = (folder.join(AUTHORITY), folder.join(CERTIFICATE));
         let key_path = folder.join(KEY);
@@ -136,6 +157,7 @@ impl Loaded {
         };
         let valid_until = chain.iter().map(|one| valid_until(one)).min().flatten();
         Ok(Self {
+            own: chain[0].clone(),
             valid_until,
             flaw: flaw(&provider, &roots, &chain),
             client: Arc::new(client(&provider, &roots, &chain, &key).map_err(unfit)?),

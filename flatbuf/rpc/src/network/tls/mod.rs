@@ -41,7 +41,7 @@ impl<N> TlsNetwork<N> {
 #[async_trait]
 impl<N: Network> Network for TlsNetwork<N> {
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let host = host_of(address);
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(|_| {
             let text = format!("{host} is not a name that a certificate can contain");
@@ -57,8 +57,13 @@ impl<N: Network> Network for TlsNetwork<N> {
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         let listener = self.inner.listen(address).await?;
+        self.certificates.keep_host(host_of(address));
         Ok(Box::new(TlsListener::for_members(listener, self.certificates.clone())))
     }
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 /// Accepts streams as the server side of TLS.

@@ -194,9 +194,13 @@ async fn a_certificate_that_members_would_refuse_does_not_replace_a_good_one() {
     let folder = TempDir::new().expect("a folder");
     ours.member(folder.path(), "b", LATER);
     let server = Certificates::open(folder.path()).expect("whole");
-    for (signer, until, reason) in [(&ours, PAST, "has expired"), (&foreign, LATER, "no authority")]
-    {
-        signer.member(folder.path(), "b", until);
+    assert_eq!(meet(server.clone(), ours.certificates("a", LATER), "b:1").await, Ok(()));
+    for (signer, host, until, reason) in [
+        (&ours, "b", PAST, "has expired"),
+        (&foreign, "b", LATER, "no authority"),
+        (&ours, "c", LATER, "not for the host b"),
+    ] {
+        signer.member(folder.path(), host, until);
         fs::write(folder.path().join("ca.pem"), &ours.pem).expect("written");
         let error = server.reload().expect_err(reason).to_string();
         assert!(error.contains("cert.pem") && error.contains(reason), "{error}");

@@ -50,6 +50,8 @@ class DatabaseClient(BaseDatabaseClient):
         cls, settings_dict: dict[str, Any], parameters: Iterable[str]
     ) -> tuple[list[str], dict[str, str] | None]:
         command = [cls.executable_name, "sql", "--url", _address(settings_dict), "-w", settings_dict["NAME"]]
+        if (cafile := settings_dict["OPTIONS"].get("cafile")) and settings_dict["OPTIONS"].get("tls", True):
+            command += ["--tls", str(cafile)]
         token = settings_dict["PASSWORD"]
         return [*command, *parameters], {"TAKO_TOKEN": token} if token else None
 
