@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::common::{
     Cluster, eventually,
     logged::{THREE, config, records},
-    put, write,
+    one_bucket, put, write,
 };
 
 /// Starts a node that answers its peers, but cannot check its folder until the returned faults are cleared.
@@ -55,6 +55,22 @@ async fn two_lost_disks_are_reported_once_by_a_refill_of_many_partitions() {
         cluster.serves(id).await;
         assert!(cluster.node(id).replica.engine().findings().losses().len() <= 1);
     }
+    assert!(cluster.losses().iter().any(|text| text.contains("possible_loss")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lost_disk_of_a_single_node_is_reported_but_not_its_restart() {
+    let mut cluster = Cluster::in_runtime_time(&one_bucket(1));
+    for _ in 0..2 {
+        cluster.start("n1").await;
+        cluster.serves("n1").await;
+        put(cluster.serving("n1"), "k", "v").await.expect("written");
+        cluster.covered().await;
+        assert_eq!(cluster.losses(), [""; 0]);
+        cluster.crash("n1").await;
+    }
+    cluster.start_empty("n1").await;
+    cluster.serves("n1").await;
     assert!(cluster.losses().iter().any(|text| text.contains("possible_loss")));
 }
 
