@@ -34,6 +34,12 @@ fn a_file_grows_and_shrinks_the_cluster_and_changes_its_settings() {
     cluster.start();
     must_put(cluster.proxy, "key", "value");
 
+    fs::write(&wanted, format!("{three}durability: os\n")).expect("written");
+    let said = cluster.must_order(&["ctl", "apply", path]);
+    assert!(said.contains("applies `durability` only when it starts"), "{said}");
+    fs::write(&wanted, &three).expect("written");
+    cluster.must_order(&["ctl", "apply", path]);
+
     fs::write(&wanted, format!("{four}history: 7d\n")).expect("written");
     let said = cluster.must_order(&["ctl", "apply", path, "--defer-new-nodes"]);
     assert!(said.contains("left for later; the settings have changed (history from "), "{said}");

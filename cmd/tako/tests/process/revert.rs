@@ -108,6 +108,7 @@ fn keys_and_the_cluster_go_back_to_a_time() {
     let typo = command(&cluster, &["--at", &then, "--key", "a/nwe"]).output().expect("it runs");
     let said = String::from_utf8_lossy(&typo.stderr);
     assert!(said.contains("no key matches") && said.contains("needs --database"), "{said}");
+    assert!(String::from_utf8_lossy(&typo.stdout).contains("has every write up to"), "{typo:?}");
     let said = cluster.must_order(&[
         "ctl",
         "revert",

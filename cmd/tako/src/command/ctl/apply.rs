@@ -17,7 +17,9 @@ use tako_types::{
 };
 use tokio::time::{sleep, timeout};
 
-use self::step::{Step, check_store, kept_settings, new_master, next, with_settings};
+use self::step::{
+    Step, check_store, kept_settings, needing_restart, new_master, next, with_settings,
+};
 use crate::{
     command::{
         check,
@@ -155,6 +157,11 @@ impl Work {
             let after = self.coordinators.view().await?.published.config;
             if after.sha256() != in_force.config.sha256() {
                 let keys = changed_keys(&in_force.config, &after);
+                for key in needing_restart(&in_force.config, &after) {
+                    eprintln!(
+                        "warning: a node applies `{key}` only when it starts; restart the nodes, one after the other"
+                    );
+                }
                 self.has_changed_settings = true;
                 self.changes.push(format!("the settings have changed ({keys})"));
             }

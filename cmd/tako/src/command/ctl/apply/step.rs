@@ -100,6 +100,19 @@ pub(super) fn kept_settings(in_force: &Published, file: &Config) -> Vec<&'static
     left_out.map(|(key, ..)| key).collect()
 }
 
+/// The changed settings that a node reads only at its start.
+pub(super) fn needing_restart(before: &Config, after: &Config) -> Vec<&'static str> {
+    let (old, new) = (&before.cluster, &after.cluster);
+    let all = [
+        ("journal", old.journal != new.journal),
+        ("cache", old.cache != new.cache),
+        ("durability", old.durability != new.durability),
+        ("snapshot.compression", old.snapshot.compression != new.snapshot.compression),
+        ("store", old.store != new.store),
+    ];
+    all.into_iter().filter_map(|(key, has_changed)| has_changed.then_some(key)).collect()
+}
+
 /// Chooses the next action for the layout. `goal` is the one that the master reports for the running move.
 pub(super) fn next(
     in_force: &Published,

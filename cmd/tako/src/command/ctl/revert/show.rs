@@ -139,7 +139,7 @@ impl<'a> Shown<'a> {
                 &self.order.values,
                 report.values,
                 "key",
-                ". A database needs --database. The history may lack a value that existed only for seconds",
+                ". A database needs --database. The history lacks a value that was deleted before it reached the object store",
             ),
             (
                 &self.order.segments,
@@ -177,12 +177,16 @@ impl<'a> Shown<'a> {
                 "failed": report.failed,
             }));
         }
+        let unless = if self.is_loss_unknown { UNLESS_LOST } else { "" };
+        let bound = format!("that state has every write up to {reached}{unless}");
         // An earlier attempt may have deleted all that matched, and then the operator needs the undo command.
         if [report.values, report.segments] == [Counts::default(); 2]
             && report.failed.is_empty()
             && !report.is_resumed
         {
-            return print("nothing was changed, because there is nothing to revert");
+            return print(&format!(
+                "nothing was changed, because there is nothing to revert to {at}\n{bound}"
+            ));
         }
         let values =
             format!("{}, {} expired since", counted(&report.values), report.values.expired);
@@ -196,8 +200,7 @@ impl<'a> Shown<'a> {
             true => format!("nothing was changed; a revert to {at} would give:{counts}"),
             false => format!("reverted to {at}:{counts}"),
         }];
-        let unless = if self.is_loss_unknown { UNLESS_LOST } else { "" };
-        lines.push(format!("that state has every write up to {reached}{unless}"));
+        lines.push(bound);
         lines.extend(report.overtaken.iter().map(|it| {
             let (id, at) = (&it.segment, format_time(it.micros));
             format!("clients wrote the database {id} after the revert began; its history has these writes at {at}")
