@@ -228,6 +228,7 @@ impl Security {
         let is_plain = what == "memcached" && self.memcached_plain;
         Ok(match &self.certificates {
             Some(certificates) if !is_plain => {
+                certificates.keep_host(host);
                 Box::new(TlsListener::for_clients(listener, certificates.clone()))
             }
             _ => listener,

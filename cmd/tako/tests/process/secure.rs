@@ -205,7 +205,19 @@ fn a_guarded_cluster_serves_those_who_show_who_they_are_and_nobody_else() {
     });
 
     // Changed certificates and tokens take effect without a restart.
-    must(&["tls", "create", &certs, "--renew"]);
+    must(&["tls", "create", &certs, "--renew", "--host", "localhost"]);
+    for id in ["c1", "n1", "p1"] {
+        wait_for("the refusal of a certificate for another host", || {
+            let log = fs::read_to_string(cluster.var().join(format!("log/{id}.log"))).ok()?;
+            log.contains("it is not for the host 127.0.0.1").then_some(())
+        });
+    }
+    must(&["tls", "create", &certs, "--renew", "--host", "127.0.0.1"]);
+    wait_for("the new certificate", || {
+        let log = fs::read_to_string(cluster.var().join("log/n1.log")).ok()?;
+        let is_healthy = || secrets.run("certs", Some("eye"), &status).0 == Some(0);
+        (log.contains("new certificates are in force") && is_healthy()).then_some(())
+    });
     let left: String = fs::read_to_string(&tokens).expect("tokens");
     let (before, after) = left.split_once("shop:").expect("it was made");
     let (_, rest) = after.split_once("eye:").expect("made after it");

@@ -80,7 +80,7 @@ class Link:
         except (OSError, http.client.HTTPException) as error:
             self.close()
             if isinstance(error, http.client.BadStatusLine) and str(error).startswith(_TLS_ALERT):
-                reason = ConnectionRefusedError("it uses TLS; write https://, and give cafile")
+                reason = ConnectionRefusedError("it uses TLS; write https://, or set the option tls or cafile")
                 raise Unanswered(self.server, reason, may_have_arrived=False) from None
             raise Unanswered(self.server, error, may_have_arrived=connection is not None) from None
         except BaseException:

@@ -3,7 +3,9 @@
 # mypy: allow-untyped-calls
 from __future__ import annotations
 
+import os
 import urllib.parse
+import warnings
 from typing import Any
 
 from sqlalchemy import exc
@@ -47,6 +49,9 @@ class TakoDialect(SQLiteDialect):
             raise exc.ArgumentError(
                 f"use sqlite+tako://HOST:PORT/NAME, with the options {', '.join(_OPTIONS)}"
             )
+        if url.username and url.password is None and "TAKO_TOKEN" not in os.environ:
+            cure = "a token needs a colon before it: sqlite+tako://:TOKEN@HOST"
+            warnings.warn(f"Tako ignores a user's name; {cure}", stacklevel=2)
         options = {name: _OPTIONS[name](value) for name, value in url.query.items()}
         scheme = "https" if options.pop("tls", "cafile" in options) else "http"
         address = URL.create(scheme, host=url.host or "localhost", port=url.port or 8080)

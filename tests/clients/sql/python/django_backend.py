@@ -9,6 +9,7 @@ import zoneinfo
 
 import django
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 from django.core.management.color import no_style
 from django.db import IntegrityError, connections, models, transaction
@@ -215,6 +216,9 @@ class Backend(unittest.TestCase):
         secure = {**default.settings_dict, "OPTIONS": {"cafile": "/etc/ca.pem"}}
         command, _ = default.client.settings_to_cmd_args_env(secure, [])
         self.assertEqual(command[3:], [f"https://127.0.0.1:{PORT}", "-w", "django", "--tls", "/etc/ca.pem"])
+        for host in ("https://127.0.0.1", "127.0.0.1:8080"):
+            with self.assertRaisesRegex(ImproperlyConfigured, "HOST must be"):
+                default.client.settings_to_cmd_args_env({**secure, "HOST": host}, [])
 
 
 unittest.main()

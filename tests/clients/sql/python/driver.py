@@ -99,6 +99,10 @@ class Driver(unittest.TestCase):
         with self.assertRaisesRegex(FileNotFoundError, "cafile /missing/ca.pem"):
             db.connect(f"https://{ADDRESS}/db/any/", cafile="/missing/ca.pem")
 
+    def test_a_token_without_its_colon_gets_a_warning(self):
+        with self.assertWarnsRegex(UserWarning, ":TOKEN@"):
+            sqlalchemy.create_engine(f"sqlite+tako://token@{ADDRESS}/any")
+
     def test_results_counts_and_errors_are_those_of_sqlite3(self):
         def outcome(connection, sql, parameters=()):
             try:

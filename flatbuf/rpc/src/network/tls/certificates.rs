@@ -5,7 +5,7 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
 use parking_lot::RwLock;
@@ -49,8 +49,8 @@ pub enum TlsError {
 pub struct Certificates {
     folder: PathBuf,
     loaded: RwLock<Loaded>,
-    /// The host by which others connect to this process.
-    host: OnceLock<ServerName<'static>>,
+    /// Hosts by which others connect to this process.
+    hosts: RwLock<Vec<ServerName<'static>>>,
 }
 
 #[derive(Debug, Clone)]
@@ -71,13 +71,13 @@ impl Certificates {
     /// [`TlsError`], which names the file and the problem.
     pub fn open(folder: &Path) -> Result<Arc<Self>, TlsError> {
         let loaded = RwLock::new(Loaded::read(folder)?);
-        Ok(Arc::new(Self { folder: folder.to_owned(), loaded, host: OnceLock::new() }))
+        Ok(Arc::new(Self { folder: folder.to_owned(), loaded, hosts: RwLock::default() }))
     }
 
-    /// Notes the host by which others connect to this process, so that no reload loses it. The first call counts.
-    pub(super) fn keep_host(&self, host: &str) {
+    /// Notes a host by which others may connect to this process, so that no reload loses it.
+    pub fn keep_host(&self, host: &str) {
         if let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()) {
-            let _ = self.host.set(name);
+            self.hosts.write().push(name);
         }
     }
 
@@ -92,7 +92,9 @@ impl Certificates {
         if let (None, Some(flaw)) = (in_use.flaw, loaded.flaw) {
             return Err(content(&self.folder.join(CERTIFICATE), flaw));
         }
-        if let Some(host) = self.host.get().filter(|it| in_use.is_for(it) && !loaded.is_for(it)) {
+        if let Some(host) =
+            self.hosts.read().iter().find(|it| in_use.is_for(it) && !loaded.is_for(it))
+        {
             let reason = format!("it is not for the host {}", host.to_str());
             return Err(content(&self.folder.join(CERTIFICATE), reason));
         }

@@ -21,6 +21,8 @@ def _address(settings: Mapping[str, Any]) -> str:
     options = settings["OPTIONS"]
     scheme = "https" if options.get("tls", "cafile" in options) else "http"
     host = settings["HOST"] or "localhost"
+    if "/" in host or host.count(":") == 1:
+        raise ImproperlyConfigured("HOST must be only a name or an IP address; give PORT, and tls in OPTIONS")
     return f"{scheme}://{f'[{host}]' if ':' in host else host}:{settings['PORT'] or 8080}"
 
 
