@@ -105,10 +105,10 @@ fn keys_and_the_cluster_go_back_to_a_time() {
     // A revert can be reverted.
     assert_eq!(revert(&cluster, &["--at", &mistake, "--key", "a/new"]), counts(1, 0, 0, 0));
     assert_eq!(must_get(port, "a/new").as_deref(), Some("mistake"));
-    let typo = command(&cluster, &["--at", &then, "--key", "a/nwe"]).output().expect("it runs");
-    let said = String::from_utf8_lossy(&typo.stderr);
+    let typo = ["ctl", "revert", "--store", &store(&cluster), "--at", &then, "--key", "a/nwe"];
+    let said = cluster.must_order(&typo);
     assert!(said.contains("no key matches") && said.contains("needs --database"), "{said}");
-    assert!(String::from_utf8_lossy(&typo.stdout).contains("has every write up to"), "{typo:?}");
+    assert!(said.contains("has every write up to"), "{said}");
     let said = cluster.must_order(&[
         "ctl",
         "revert",
