@@ -26,7 +26,7 @@ use clap::Subcommand;
 
 pub use self::{
     error::{DataError, NEEDS_TOKEN},
-    server::authorities,
+    server::trusting,
     text::quoted,
 };
 

@@ -24,7 +24,7 @@ use hyper_util::{
 use serde::de::DeserializeOwned;
 use tokio::runtime::{Builder, Runtime};
 
-pub use self::address::authorities;
+pub use self::address::trusting;
 pub(crate) use self::{
     address::CommonArgs,
     request::{Answer, Request},

@@ -60,12 +60,7 @@ impl TlsArgs {
                 .open()?
                 .map(|certificates| ClientConfig::clone(&certificates.client())));
         };
-        let roots = tako_data::authorities(path).map_err(|it| Failure::invalid(it.to_string()))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Failure::invalid(format!("cannot use TLS: {error}")))?;
-        Ok(Some(builder.with_root_certificates(roots).with_no_client_auth()))
+        tako_data::trusting(path).map(Some).map_err(|error| Failure::invalid(error.to_string()))
     }
 }
 

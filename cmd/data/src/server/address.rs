@@ -11,7 +11,7 @@ use std::{
 use clap::Args;
 use hyper::{Uri, header::HeaderValue};
 use rustls::{
-    ClientConfig, RootCertStore,
+    ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 use rustls_platform_verifier::BuilderVerifierExt as _;
@@ -73,13 +73,10 @@ impl CommonArgs {
     /// The settings of TLS. A client needs no certificate of its own.
     pub(super) fn trust(&self, url: &str) -> Result<ClientConfig> {
         let failed = |error| DataError::invalid(format!("cannot use TLS: {error}; give --tls"));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
         let builder = match (&self.tls, url.starts_with("https:")) {
-            (Some(path), true) => builder.with_root_certificates(authorities(path)?),
-            (None, true) => builder.with_platform_verifier().map_err(failed)?,
-            (None, false) => builder.with_root_certificates(RootCertStore::empty()),
+            (Some(path), true) => return trusting(path),
+            (None, true) => tls_builder()?.with_platform_verifier().map_err(failed)?,
+            (None, false) => tls_builder()?.with_root_certificates(RootCertStore::empty()),
             (Some(_), false) => {
                 let text =
                     "--tls or TAKO_TLS asks for TLS, but the URL has http://; write https://";
@@ -141,11 +138,17 @@ fn text_in(path: &Path) -> Result<String> {
     text.map_err(|error| DataError::invalid(format!("cannot read {}: {error}", shown_path(path))))
 }
 
-/// Reads the authorities in a file, or in a folder's `ca.pem`.
+fn tls_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>> {
+    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| DataError::invalid(format!("cannot use TLS: {error}")))
+}
+
+/// The TLS settings of a client that trusts the authorities in a file, or in a folder's `ca.pem`.
 ///
 /// # Errors
 /// [`DataError`] if it cannot be read, or has no certificate.
-pub fn authorities(path: &Path) -> Result<RootCertStore> {
+pub fn trusting(path: &Path) -> Result<ClientConfig> {
     let path = if path.is_dir() { path.join("ca.pem") } else { path.to_owned() };
     let (text, mut roots) = (text_in(&path)?, RootCertStore::empty());
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).map_while(|it| it.ok());
@@ -154,7 +157,7 @@ pub fn authorities(path: &Path) -> Result<RootCertStore> {
         let error = DataError::invalid("it has no certificate; give the cluster's ca.pem");
         return Err(error.about(shown_path(&path)));
     }
-    Ok(roots)
+    Ok(tls_builder()?.with_root_certificates(roots).with_no_client_auth())
 }
 
 #[cfg(test)]
