@@ -298,8 +298,9 @@ async fn go(
         client.check().await;
     }
     of_past.check().await;
+    // The reads may have repaired a record, and its step would replace a rotten one.
+    world.quiet(SETTLE_MAX).await?;
     world.rot_and_heal(&keys, chance).await?;
-    // Replicas agree by now, so the reads should repair nothing. If they did, wait until that is covered.
     world.quiet(SETTLE_MAX).await?;
     for mirror in mirrors {
         mirror.await.map_err(|error| format!("a mirror: {error}"))?.check().await;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tako_flatbuf::{Record, Request, StepAnnouncement};
 use tako_node_core::node::Node;
 use tako_snapshot::{SnapshotError, StepInput, StepRow};
-use tako_types::{Kind, PartitionId, RecordStat, StepNumber, StoredKey, Version};
+use tako_types::{PartitionId, RecordStat, StepNumber, StoredKey, Version};
 use tokio::time::{Instant, sleep};
 
 use super::World;
@@ -171,7 +171,7 @@ impl World {
         });
     }
 
-    /// Finds a record with a value. Every replica reads it here, and so has it in memory from now on.
+    /// Finds a record with a value that never expires. Every replica reads it here, and so has it in memory from now on.
     async fn some_record(
         &self,
         keys: &[KeyUse],
@@ -191,8 +191,8 @@ impl World {
                 }
                 newest = engine.vote(p, &key).await.ok().and_then(|vote| vote.record).or(newest);
             }
-            let with_value = newest.filter(|record| record.kind() == Kind::Value);
-            if let Some(record) = with_value {
+            // Nodes remove a value that expires, possibly before a healer reads it.
+            if let Some(record) = newest.filter(|record| record.is_live_at(u64::MAX)) {
                 return Some((p, key, record));
             }
         }
