@@ -23,6 +23,7 @@ mod rival;
 mod root;
 mod startup;
 mod store_watch;
+mod waking;
 mod warming;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -36,6 +37,7 @@ use tako_types::{Clock, NodeId, config::Claim};
 use tokio::{runtime::Handle, sync::Notify};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::waking::mark_waking;
 use self::{configure::Configured, folder::Folder, open::OpenedData, startup::FoundAtStart};
 use crate::{
     configuration::{AdoptError, ConfigCell, ConfigSource, ConfigWatcher, SourceError},

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use tako_flatbuf::NodeState;
-use tako_journal::Identity;
-use tako_node_core::node::{Node, NodeOptions};
+use tako_journal::{Identity, fault::MemDisk};
+use tako_node_core::node::{Node, NodeOptions, mark_waking};
 use tako_snapshot::{
     Store,
     backup::{Backups, Method, RestoreOptions, restore},
@@ -70,6 +70,33 @@ async fn the_lost_disk_of_a_single_node_is_reported_but_not_its_restart() {
         cluster.crash("n1").await;
     }
     cluster.start_empty("n1").await;
+    cluster.serves("n1").await;
+    assert!(cluster.losses().iter().any(|text| text.contains("possible_loss")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_while_a_node_wakes_its_cluster_is_no_loss_but_a_later_loss_is_reported() {
+    let mut cluster = Cluster::in_runtime_time(&one_bucket(1));
+    cluster.start("n1").await;
+    cluster.serves("n1").await;
+    put(cluster.serving("n1"), "k", "v").await.expect("written");
+    cluster.covered().await;
+    cluster.crash("n1").await;
+
+    cluster.disk = Arc::new(MemDisk::default());
+    let data = cluster.var("n1").join("data/n1");
+    mark_waking(&*cluster.disk, &data, true).expect("marked");
+    // The node ends before its recovery begins.
+    cluster.start("n1").await;
+    assert_ne!(cluster.state("n1"), NodeState::Serving);
+    cluster.crash("n1").await;
+    cluster.start("n1").await;
+    cluster.serves("n1").await;
+    assert_eq!(cluster.losses(), [""; 0]);
+
+    cluster.crash("n1").await;
+    cluster.disk.remove(&data.join("identity")).expect("removed");
+    cluster.start("n1").await;
     cluster.serves("n1").await;
     assert!(cluster.losses().iter().any(|text| text.contains("possible_loss")));
 }

@@ -13,7 +13,7 @@ use tako_types::{ClusterId, Incarnation, NodeId, config::Durability};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::NodeError;
+use super::{NodeError, waking};
 
 /// Longest wait for the folder's lock. A killed process holds it until the system has freed its
 /// memory and finished its last writes, which takes seconds on a busy machine.
@@ -95,6 +95,17 @@ impl Folder {
         self.data.join("cache")
     }
 
+    /// True if the folder is that of a node that wakes a sleeping cluster.
+    pub(super) fn is_waking(&self) -> bool {
+        waking::is_waking(self.disk.as_ref(), &self.data)
+    }
+
+    /// Makes later recoveries report what they may have lost.
+    pub(super) fn end_waking(&self) -> Result<(), IdentityError> {
+        waking::mark_waking(self.disk.as_ref(), &self.data, false)
+            .map_err(|source| IdentityError::io("remove `waking` from", &self.data, source))
+    }
+
     fn has_journal(&self) -> bool {
         let journal = self.journal();
         self.disk.exists(&journal) && !self.disk.list(&journal).is_ok_and(|files| files.is_empty())
@@ -143,6 +154,7 @@ impl Folder {
             }
             Ok(None) => (None, Some(NEW_FOLDER.to_owned())),
             Err(IdentityError::Damaged { path, reason }) => {
+                self.end_waking()?;
                 let moved = self.move_aside("damaged")?;
                 let text = format!("{} is damaged ({reason}); moved to {moved}", path.display());
                 (None, Some(text))
@@ -162,6 +174,7 @@ impl Folder {
                 // If the system reports no boot id, the machine may have stopped since.
                 let machine_stopped = !held.clean && (boot.is_empty() || held.boot_id != boot);
                 if machine_stopped && held.durability != Durability::Fsync {
+                    self.end_waking()?;
                     lost = Some(format!(
                         "the machine stopped while durability was `{}`",
                         held.durability.as_str()

@@ -58,6 +58,7 @@ pub(super) async fn open(
     let clock = HybridClock::new(options.clock.clone(), origin, floor_micros);
     let (engine, recovered) = open_engine(options, folder, configured, &held, &clock).await?;
     if recovered.created && (held.recovered || !held.refilled.is_empty()) {
+        folder.end_waking()?;
         found.lost = Some("the journal's files are gone".to_owned());
         found.renew = true;
     }
@@ -80,6 +81,7 @@ pub(super) async fn open(
     };
     identity.change(opened).await?;
     if let Some(damage) = &recovered.damage {
+        folder.end_waking()?;
         found.lost = Some(format!("the journal is damaged: {damage:?}"));
         found.renew = true;
         found.damaged = true;

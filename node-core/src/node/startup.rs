@@ -123,6 +123,7 @@ impl Node {
                 );
             }
             self.replica.set_state(NodeState::Recovering);
+            self.replica.doubts.set_waking(self.folder.is_waking());
             let renew = found.renew || shown.is_some();
             let mut forgotten = None;
             if let Some(LostState::OldFolder { .. }) = shown {
@@ -179,6 +180,7 @@ impl Node {
             engine.set_all_recovered();
             self.tasks.spawn(self.clone().follow_documents());
         }
+        self.end_waking().await;
         self.replica.set_state(NodeState::Serving);
         self.snapshotter.accept_loss(false);
         self.spawn_snapshotter();
@@ -191,6 +193,15 @@ impl Node {
         let cleaning =
             self.background.clone().run_until_cancelled_owned(self.clone().remove_remnants());
         engine.snapshots().upkeep().spawn(&self.tasks, cleaning);
+    }
+
+    /// Makes later recoveries report what they may have lost; tries again until the disk accepts that.
+    async fn end_waking(&self) {
+        self.replica.doubts.set_waking(false);
+        while let Err(error) = self.folder.end_waking() {
+            tracing::error!("cannot end the recovery, trying again: {error}");
+            tokio::time::sleep(AGAIN_AFTER).await;
+        }
     }
 
     fn spawn_snapshotter(&self) {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a set of replicas that has all writes is intact, as the old one of a move | no loss |
 //! | the cluster is new or restored, and no replica has served before | no loss |
+//! | this node wakes a sleeping cluster (`node/waking.rs`) | no loss |
 //! | a replica that serves has refilled beside this folder | its verdict stands |
 //! | a replica that still checks its folder would decide it | open until it has |
 //! | any other | `possible_loss` |
@@ -42,6 +43,7 @@ pub(crate) struct Doubts {
     open: Mutex<Vec<Doubt>>,
     opened: Notify,
     is_reported: AtomicBool,
+    is_waking: AtomicBool,
     /// The time of the restore that made this cluster, if one did.
     restored_micros: OnceCell<Option<u64>>,
 }
@@ -99,6 +101,11 @@ impl Doubts {
         }
     }
 
+    /// Says if the refills from now on are those of a node that wakes a sleeping cluster.
+    pub(crate) fn set_waking(&self, is_waking: bool) {
+        self.is_waking.store(is_waking, Ordering::Relaxed);
+    }
+
     fn has_refilled(&self, p: PartitionId, (node, folder): &(NodeId, Incarnation)) -> bool {
         self.refillers.lock().get(&(p, node.clone())) == Some(folder)
     }
@@ -124,7 +131,9 @@ impl Doubts {
 
     /// Judges a refill, before the partition votes.
     pub(super) fn judge(&self, engine: &Engine, doubt: Doubt) {
-        if doubt.intact.iter().any(|peer| self.has_refilled(doubt.p, peer)) {
+        if self.is_waking.load(Ordering::Relaxed)
+            || doubt.intact.iter().any(|peer| self.has_refilled(doubt.p, peer))
+        {
             return;
         }
         if let Some(open) = self.conclude(engine, doubt) {

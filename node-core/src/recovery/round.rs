@@ -129,11 +129,6 @@ async fn go_on_with_less(
 ) -> Result<(), String> {
     let (engine, current) = (replica.engine(), client.config.current());
     let PulledTails { intact, starting, recovering, silent, .. } = tails;
-    // The first node of a sleeping cluster. The last one has stored everything, or else the operator must accept a loss.
-    let is_waking = current.placement(p).writers().len() == 1
-        && current.token_of(&client.me).is_some()
-        && engine.found_lsn().0 == 0
-        && !accept_loss;
     let step = engine.step(p);
     let may_be_first_start = silent.is_empty() && replica.doubts.is_unwritten(engine, p).await?;
     let started = intact.iter().map(|(node, _)| node).chain(recovering).filter(|_| !accept_loss);
@@ -144,7 +139,7 @@ async fn go_on_with_less(
     let mended = Mender { client, engine, p, excused: &excused }.mend_tail().await;
     mended.map_err(|error| format!("its databases are not checked yet: {}", error.message))?;
     let is_unused = may_be_first_start && tails.found == 0;
-    if !is_waking && !is_unused {
+    if !is_unused {
         let (sets, intact, starting) =
             (complete_sets(&current, p), intact.clone(), starting.clone());
         replica.doubts.judge(engine, Doubt { p, step, sets, intact, starting, may_be_first_start });

@@ -110,6 +110,8 @@ pub(crate) struct Reply {
     pub(crate) is_placed: bool,
     /// True if the id still belongs to another machine.
     pub(crate) inherits: bool,
+    /// True if the place was vacant when it went to this machine, so all data is in the store.
+    pub(crate) wakes: bool,
     /// The reason why the wish cannot be met now.
     pub(crate) refusal: Option<String>,
 }

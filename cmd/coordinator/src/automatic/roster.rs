@@ -114,6 +114,7 @@ impl Roster {
             master: None,
             is_placed: in_force.grants(&machine.claim(&id)),
             inherits: in_force.token_of(&id).is_some_and(|token| token != machine.token),
+            wakes: in_force.woken_by.as_ref() == Some(&machine.token),
             id: Some(id.clone()),
             refusal: self.record(id, report),
         }

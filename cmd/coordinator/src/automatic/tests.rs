@@ -36,7 +36,8 @@ fn file(buckets: &str, more: &str) -> Config {
 
 fn published(config: Config, before: Option<&Published>) -> Published {
     let number = before.map_or(1, |it| it.epoch.number + 1);
-    let document = tako_ring::publish(Arc::new(config), number, before).expect("a layout");
+    let mut document = tako_ring::publish(Arc::new(config), number, before).expect("a layout");
+    document.woken_by = before.and_then(|before| document.waker_after(before));
     Published::decode(&document.encode()).expect("every process can read it")
 }
 
@@ -334,6 +335,22 @@ async fn an_id_belongs_to_one_machine_while_its_node_answers() {
     watch(&mut roster.sighting, &awake, &[], &[]).await;
     assert!(!ask(&mut roster, &awake, machine("d", 8)).inherits, "j1 may have the only copies");
     assert!(ask(&mut roster, &awake, Machine { accept_loss: true, ..machine("d", 8) }).inherits);
+}
+
+#[test]
+fn every_master_tells_only_the_machine_that_got_a_vacant_place_that_it_wakes_the_cluster() {
+    let hand_over = |before: &Published, token: &str| {
+        published(layout::handed_over(before, &machine(token, 5).claim(&"j1".into())), Some(before))
+    };
+    let wakes = |document: &Published, token: &str| {
+        ask(&mut Roster::default(), document, machine(token, 5)).wakes
+    };
+    let awake = hand_over(&published(file("join", ""), None), "a");
+    assert!(wakes(&awake, "a") && !wakes(&awake, "b"));
+    let later = published((*awake.config).clone(), Some(&awake));
+    assert!(wakes(&later, "a"));
+    let inherited = hand_over(&later, "b");
+    assert!(!wakes(&inherited, "b") && !wakes(&hand_over(&inherited, "a"), "a"));
 }
 
 /// The reason why the move is given up after these seconds.

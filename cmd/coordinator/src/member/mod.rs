@@ -147,7 +147,7 @@ impl Member {
                 claimed_weight,
             })?;
         }
-        let id = loop {
+        let (id, wakes) = loop {
             let id = own.clone().or(self.id.clone());
             let report = Report {
                 id,
@@ -157,14 +157,14 @@ impl Member {
                 started: None,
             };
             let reason = match (self.send(&report).await, &own) {
-                (Ok(Reply { id: Some(id), is_placed: true, .. }), _) => break id,
+                (Ok(Reply { id: Some(id), is_placed: true, wakes, .. }), _) => break (id, wakes),
                 (Ok(reply), _) => {
                     own.take_if(|own| {
                         reply.inherits || reply.id.as_ref().is_some_and(|id| id != own)
                     });
                     reply.refusal
                 }
-                (Err(_), Some(id)) if is_unchanged => break id.clone(),
+                (Err(_), Some(id)) if is_unchanged => break (id.clone(), false),
                 (Err(error), _) => Some(error),
             };
             wait(reason).await;
@@ -178,6 +178,7 @@ impl Member {
                 return Err(Foreign::Coordinator { folder, own, offered }.into());
             }
             ticket.retire_folder(&id)?;
+            ticket.mark_waking(&id, wakes)?;
         }
         // The operator's permission holds for one start.
         machine.accept_loss = false;

@@ -10,7 +10,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tako_journal::{DirLock, Disk, Identity, IdentityError, lock_dir, read_up_to, replace_file};
-use tako_node_core::configuration::newest_kept;
+use tako_node_core::{configuration::newest_kept, node::mark_waking};
 use tako_types::{ClusterId, NodeId, config::Published};
 
 use crate::Machine;
@@ -106,6 +106,11 @@ impl Ticket {
         replace_file(self.disk.as_ref(), &self.slot, FILE, &serde_json::to_vec(saved)?)
     }
 
+    /// Says if the next recovery under this id wakes a sleeping cluster.
+    pub(super) fn mark_waking(&self, id: &NodeId, wakes: bool) -> io::Result<()> {
+        mark_waking(self.disk.as_ref(), &self.data_of(id), wakes)
+    }
+
     /// Makes the next start under this id begin with a new data folder. Another machine may have had the id in
     /// between, and acknowledgements of an older folder than that one's would not count.
     ///
@@ -128,6 +133,13 @@ impl Ticket {
         let data = self.data_of(id);
         self.disk.remove(&data.join("identity"))?;
         let journal = data.join("journal");
-        self.disk.list(&journal)?.iter().try_for_each(|name| self.disk.remove(&journal.join(name)))
+        for name in self.disk.list(&journal)? {
+            match self.disk.remove(&journal.join(name)) {
+                // The journal still runs, and removes or renames its covered files.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
+        }
+        Ok(())
     }
 }

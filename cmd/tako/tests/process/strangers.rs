@@ -78,6 +78,26 @@ fn a_node_with_a_mistyped_or_missing_store_does_not_wake_a_cluster() {
 }
 
 #[test]
+fn an_empty_disk_at_the_address_of_the_only_node_is_a_loss_unless_the_cluster_slept() {
+    let mut cluster = sleeping();
+    let (store, port) = (cluster.var().join("store"), free_port().to_string());
+    cluster.arguments = ["--store", text(&store), "--rpc-port", &port].map(str::to_owned).into();
+    let has_loss =
+        |cluster: &Cluster| cluster.order(&["ctl", "status"]).1.contains("possible_loss");
+    let first = cluster.join("a");
+    must_put(cluster.proxy, "key", "value");
+    assert!(cluster.end_by_hand(first, Signal::TERM).success());
+    let second = cluster.join("b");
+    assert_eq!(must_get(cluster.proxy, "key").as_deref(), Some("value"));
+    assert!(!has_loss(&cluster));
+
+    cluster.end_by_hand(second, Signal::KILL);
+    cluster.join("c");
+    assert_eq!(must_get(cluster.proxy, "key").as_deref(), Some("value"));
+    wait_for("the report", || has_loss(&cluster).then_some(()));
+}
+
+#[test]
 fn a_coordinator_without_a_store_learns_its_cluster_and_keeps_it() {
     let mut cluster = sleeping();
     let (config, var) = (cluster.config(), beside(&cluster, "storeless"));

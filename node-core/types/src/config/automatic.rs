@@ -143,6 +143,16 @@ impl Published {
             && self.token_of(&node.id).is_none_or(|it| it == token)
     }
 
+    /// The value of [`Self::woken_by`], if this configuration follows `before`.
+    #[must_use]
+    pub fn waker_after(&self, before: &Self) -> Option<String> {
+        self.nodes().find_map(|node| {
+            let token = self.token_of(&node.id).filter(|token| *token != VACANT)?;
+            let was_vacant = before.token_of(&node.id) == Some(VACANT);
+            (was_vacant || before.woken_by.as_deref() == Some(token)).then(|| token.to_owned())
+        })
+    }
+
     /// True if the cluster has no node, and all its data is in the object store.
     #[must_use]
     pub fn is_asleep(&self) -> bool {

@@ -11,7 +11,7 @@
 //! Released programs refuse a key of `configuration` that they do not know. So later keys are in `"added": {…}`, which
 //! they ignore. That is outside the hash too, but a change of it gets a new number. It also has the configured
 //! sizes that count as placeholders in `configuration` (`sizes.rs`).
-//! The same holds for `"stands_in_for"` and `"ordered"`, which only coordinators use (`failover.rs`).
+//! The same holds for `"stands_in_for"`, `"ordered"` (`failover.rs`) and `"woken_by"`, which only coordinators use.
 //!
 //! Invariant: `sha256` is the hash of the exact bytes of `configuration` in its canonical form,
 //! followed by those of `table` and `migration`. Each row of the table names `buckets_per_key`
@@ -106,6 +106,8 @@ pub struct Published {
     pub cluster: Option<Lineage>,
     /// The state for the next master.
     pub succession: Succession,
+    /// The token of the machine that woke the sleeping cluster, as long as that machine has its place.
+    pub woken_by: Option<String>,
     canonical: Arc<str>,
     /// The keys that are published beside `canonical`.
     added: Option<Arc<str>>,
@@ -151,6 +153,8 @@ struct Form<'a> {
     stands_in_for: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ordered: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    woken_by: Option<&'a str>,
 }
 
 #[derive(Deserialize)]
@@ -172,6 +176,8 @@ struct FormIn<'a> {
     stands_in_for: Option<String>,
     #[serde(default)]
     ordered: Option<String>,
+    #[serde(default)]
+    woken_by: Option<String>,
 }
 
 impl FormIn<'_> {
@@ -291,6 +297,7 @@ impl Published {
             migration,
             cluster: None,
             succession: Succession::default(),
+            woken_by: None,
             canonical,
             table_text,
             tables,
@@ -334,6 +341,7 @@ impl Published {
             restored_from,
             stands_in_for: self.succession.stands_in_for.as_deref(),
             ordered: self.succession.ordered.as_deref(),
+            woken_by: self.woken_by.as_deref(),
         })
         .expect("maps with text keys and texts always have a JSON form")
     }
@@ -396,7 +404,7 @@ impl Published {
             Self::assemble(form.epoch.number, texts, Arc::new(config), tables, form.migration)?;
         let succession =
             Succession { stands_in_for: form.stands_in_for, ordered: form.ordered.map(Into::into) };
-        Ok(Self { cluster, succession, ..document })
+        Ok(Self { cluster, succession, woken_by: form.woken_by, ..document })
     }
 
     /// The exponent k of the cluster's 2^k partitions.
@@ -516,6 +524,7 @@ pub(crate) fn rehashed(bytes: &[u8]) -> Option<Vec<u8>> {
         restored_from,
         stands_in_for,
         ordered,
+        woken_by,
     } = serde_json::from_slice(bytes).ok()?;
     epoch.sha256 = hex(&sha256(configuration.get(), table.get(), migration.as_ref()));
     let migration = migration.as_ref();
@@ -529,6 +538,7 @@ pub(crate) fn rehashed(bytes: &[u8]) -> Option<Vec<u8>> {
         restored_from,
         stands_in_for: stands_in_for.as_deref(),
         ordered: ordered.as_deref(),
+        woken_by: woken_by.as_deref(),
     })
     .ok()
 }

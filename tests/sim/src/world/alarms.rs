@@ -1,6 +1,7 @@
 //! Compares the damage and the losses that nodes report with those that the run has caused.
 //!
-//! Invariants: no node reports a loss before [`World::note_real_loss`], and no damage lasts without one. A step has
+//! Invariants: no node reports a loss before [`World::note_real_loss`], and no damage lasts without one. The exception
+//! is `possible_loss` after a last node has given up its folder, but could not tell the coordinator. A step has
 //! all pages of each database, unless a node's damage names that database.
 
 use std::{
@@ -24,6 +25,8 @@ const PAGE_ROWS: usize = 10_000;
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     has_real_loss: bool,
+    /// Last nodes that may have given up their folders, while the cluster does not sleep.
+    pub(super) half_vacated: usize,
     /// Each with its node.
     losses: BTreeSet<String>,
     wrong: BTreeSet<String>,
@@ -33,7 +36,9 @@ impl Reports {
     /// Adds the losses that a node reports.
     pub(super) fn note(&mut self, id: &str, node: &Node) {
         for text in node.replica.engine().findings().losses() {
-            if self.losses.insert(format!("{id}: {text}")) && !self.has_real_loss {
+            let is_unknowable = 0 < self.half_vacated && text.starts_with("possible_loss");
+            let is_allowed = self.has_real_loss || is_unknowable;
+            if self.losses.insert(format!("{id}: {text}")) && !is_allowed {
                 self.wrong.insert(format!("a false alarm of {id}: {text}"));
             }
         }

@@ -252,7 +252,12 @@ impl World {
                 client_ports.close().await;
             }
             node.drain(DRAIN_MAX).await;
-            if let Err(why) = member.vacate(&node).await.and(left) {
+            world.inner.reports.lock().half_vacated += 1;
+            let vacated = member.vacate(&node).await;
+            if !vacated.as_ref().is_err_and(|why| why.contains("may need --accept-loss")) {
+                world.inner.reports.lock().half_vacated -= 1;
+            }
+            if let Err(why) = vacated.and(left) {
                 world.say(|| format!("n{} stops with an error: {why}", n + 1));
             }
             world.ended(n, life, down);
