@@ -19,8 +19,13 @@ const P: PartitionId = PartitionId(0);
 
 /// Three nodes with one partition, whose source is n1. They take steps only when told.
 async fn started(changes: &str) -> Cluster {
-    let config = one_bucket(3).replace("300ms", "1h").replace("partitions: 4", "partitions: 1");
-    Cluster::started(&format!("{config}changes: {changes}\n"), &THREE).await
+    started_on(&THREE, changes).await
+}
+
+async fn started_on(nodes: &[&str], changes: &str) -> Cluster {
+    let config = one_bucket(nodes.len());
+    let config = config.replace("300ms", "1h").replace("partitions: 4", "partitions: 1");
+    Cluster::started(&format!("{config}changes: {changes}\n"), nodes).await
 }
 
 async fn watch(cluster: &Cluster, at: &str, cursor: Option<&str>) -> Watcher {
@@ -126,6 +131,28 @@ async fn a_quorum_has_what_a_cursor_has_passed() {
     cluster.crash("n1").await;
     for name in ["k1", "k2"] {
         assert_eq!(get(cluster.serving("n3"), name).await.expect("read").as_deref(), Some("v"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_quorum_has_what_a_cursor_has_passed_if_reads_ask_fewer_replicas() {
+    for all in [&["n1", "n2"][..], &["n1", "n2", "n3", "n4"]] {
+        let cluster = started_on(all, "1d").await;
+        // These replicas are enough for a read, and so are the others.
+        let (having, others) = all.split_at(all.len() / 2);
+        let names: Vec<_> = (0..16).map(|n| format!("k{n:02}")).collect();
+        let (before, later) = names.split_at(8);
+        futures::future::join_all(before.iter().map(|name| store_at(&cluster, having, name))).await;
+        let mut cursor = watch(&cluster, "n1", None).await.cursor();
+        futures::future::join_all(later.iter().map(|name| store_at(&cluster, having, name))).await;
+        assert_eq!(after(&cluster, "n1", &mut cursor).await, later);
+        for name in &names {
+            let has = |node: &&str| {
+                let (answers, _) = cluster.node(node).replica.engine().stat_index(P, &[key(name)]);
+                answers[0].version.is_some()
+            };
+            assert!(others.iter().any(has), "{name} of {all:?}");
+        }
     }
 }
 

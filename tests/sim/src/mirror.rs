@@ -44,6 +44,7 @@ impl Asker {
         };
         let (status, body) =
             (answer.status, serde_json::from_slice(&answer.body).unwrap_or_default());
+        tracing::debug!("{process}: {method} {path} was answered {status}: {body}");
         if ![200, 204, 410, 503].contains(&status) {
             self.notes.wrong(format!("{process}: {method} {path} was answered {status}: {body}"));
         }

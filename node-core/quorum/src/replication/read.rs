@@ -189,8 +189,10 @@ impl QuorumClient {
     ) -> Result<Option<Record>, RequestError> {
         let context =
             RequestContext::begin(&self.replica_client, key, self.clock.now_micros(), until);
-        let r = self.lowered(&context);
-        let how = How { r, level: r.into(), asks_all: false, including: Some(node) };
+        let (lowered, quorum) = (self.lowered(&context), context.placement().read.quorum);
+        // Votes that agree cause no write-back, so fewer than W would prove too little.
+        let r = lowered.or(Some(quorum.r.max(quorum.w)));
+        let how = How { r, level: lowered.into(), asks_all: false, including: Some(node) };
         self.get_from(context, key, how).await
     }
 
