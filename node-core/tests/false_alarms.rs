@@ -10,7 +10,7 @@ use tako_snapshot::{
     backup::{Backups, Method, RestoreOptions, restore},
     fault::FaultStore,
 };
-use tako_types::{Clock, ClusterId};
+use tako_types::{Clock, ClusterId, PartitionId};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -99,6 +99,49 @@ async fn a_crash_while_a_node_wakes_its_cluster_is_no_loss_but_a_later_loss_is_r
     cluster.start("n1").await;
     cluster.serves("n1").await;
     assert!(cluster.losses().iter().any(|text| text.contains("possible_loss")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waking_node_reports_the_loss_of_its_own_writes() {
+    for loss in ["identity", "journal", "entry", "power"] {
+        let config = one_bucket(1).replace("300ms", "1h").replace("partitions: 4", "partitions: 1");
+        let config = config + "durability: os\n";
+        let (mut cluster, disk) = (Cluster::in_runtime_time(&config), Arc::new(MemDisk::default()));
+        cluster.disk = disk.clone();
+        cluster.start_all(&["n1"]).await;
+        // With an empty store, the cluster would count as new.
+        put(cluster.serving("n1"), "k", "stored").await.expect("written");
+        cluster.node("n1").snapshotter.step_here(PartitionId(0)).await.expect("a step");
+        for value in ["first value", "second value"] {
+            put(cluster.serving("n1"), "k", value).await.expect("written");
+            // A start syncs the journal. Damage after the last sync would look like an unfinished write.
+            cluster.crash("n1").await;
+            cluster.start_all(&["n1"]).await;
+        }
+        cluster.crash("n1").await;
+
+        let data = cluster.var("n1").join("data/n1");
+        mark_waking(&*disk, &data, true).expect("marked");
+        match loss {
+            "identity" => assert!(disk.edit(&data.join("identity"), |bytes| bytes[0] ^= 0xff)),
+            "journal" => disk.remove_dir(&data.join("journal")),
+            "entry" => {
+                for path in disk.paths() {
+                    disk.edit(&path, |bytes| {
+                        let at = bytes.windows(11).position(|it| it == b"first value");
+                        at.into_iter().for_each(|at| bytes[at] ^= 0xff);
+                    });
+                }
+            }
+            _ => {
+                let held = Identity::load(&*disk, &data).expect("read").expect("an identity");
+                Identity { clean: false, ..held }.store(&*disk, &data).expect("stored");
+                disk.reboot();
+            }
+        }
+        cluster.start_all(&["n1"]).await;
+        assert!(cluster.losses().iter().any(|text| text.contains("possible_loss")), "{loss}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -136,10 +136,7 @@ pub(crate) async fn lay_out(
     config.accept_loss.clear();
     let work = move || {
         let before = before.as_ref().map(|document| &document.published);
-        tako_ring::publish_migration(Arc::new(config), number, migration, before).map(|mut next| {
-            next.woken_by = before.and_then(|before| next.waker_after(before));
-            next
-        })
+        tako_ring::publish_migration(Arc::new(config), number, migration, before)
     };
     let mut published = options.blocking.run(work).await?;
     published.succession = succession;

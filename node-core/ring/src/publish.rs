@@ -58,7 +58,9 @@ pub fn publish_migration(
             (deployment.name.clone(), rows.into_iter().map(narrow).collect())
         })
         .collect();
-    Published::new(number, config, tables, migration)
+    let mut next = Published::new(number, config, tables, migration)?;
+    next.woken_by = in_force.and_then(|before| next.waker_after(before));
+    Ok(next)
 }
 
 /// Like [`table_after`], for an automatic move. It renames buckets, so they are matched by their nodes.

@@ -3,7 +3,9 @@
 //! The last node wrote everything to the store before it left. So the first recovery of a marked folder has lost
 //! nothing, although no other replica is intact. The mark outlasts a crash during that recovery.
 //!
-//! Invariant: the mark is removed before the node serves, and if the folder loses writes of its own.
+//! Invariant: the mark is removed before the node serves, and if a start finds that the folder lost writes of its own.
+//! The second happens where the loss is found, before the start erases its traces. A disk image that was taken during
+//! the wake brings the mark back.
 
 use std::{io, path::Path};
 

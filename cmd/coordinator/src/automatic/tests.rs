@@ -36,8 +36,7 @@ fn file(buckets: &str, more: &str) -> Config {
 
 fn published(config: Config, before: Option<&Published>) -> Published {
     let number = before.map_or(1, |it| it.epoch.number + 1);
-    let mut document = tako_ring::publish(Arc::new(config), number, before).expect("a layout");
-    document.woken_by = before.and_then(|before| document.waker_after(before));
+    let document = tako_ring::publish(Arc::new(config), number, before).expect("a layout");
     Published::decode(&document.encode()).expect("every process can read it")
 }
 
