@@ -165,9 +165,16 @@ fn add_entry(
         )));
     }
     let end = if before.is_empty() || before.ends_with('\n') { "" } else { "\n" };
+    let after = format!("{before}{end}{entry}");
+    let is_mapping = |text: &str| serde_yaml::from_str::<serde_yaml::Mapping>(text).is_ok();
+    if is_mapping(&before) && !is_mapping(&after) {
+        return Err(Failure::invalid(format!(
+            "{shown}: no entry can be appended to this form of YAML; begin each name at the start of a line, and \
+             remove braces around all entries and a final `...`"
+        )));
+    }
     // The whole file is checked before the change, because it may have errors already.
-    check(&format!("{before}{end}{entry}"))
-        .map_err(|error| Failure::invalid(format!("{shown}: {error}")))?;
+    check(&after).map_err(|error| Failure::invalid(format!("{shown}: {error}")))?;
     let mut options = OpenOptions::new();
     let mut file = options
         .append(true)

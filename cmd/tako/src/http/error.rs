@@ -75,13 +75,22 @@ impl HttpError {
         self.status() == Some(StatusCode::MISDIRECTED_REQUEST)
     }
 
-    /// The text for a list of many processes. It names the status of a refusal instead of the detail.
+    /// True if the process answers, but not to this token.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self.status(), Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
+    }
+
+    /// The text for a list of many processes. Of most refusals, it names the status instead of the detail.
     pub(crate) fn summary(&self) -> String {
         match self {
             _ if self.is_from_other_cluster() => {
                 "a process of another cluster answers at its address".to_owned()
             }
-            Self::Refused(refusal) => refusal.summary.clone(),
+            Self::Refused(refusal) => match refusal.status {
+                StatusCode::UNAUTHORIZED => tako_data::NEEDS_TOKEN.to_owned(),
+                StatusCode::FORBIDDEN => refusal.to_string(),
+                _ => refusal.summary.clone(),
+            },
             _ => self.to_string(),
         }
     }

@@ -179,6 +179,11 @@ fn a_guarded_cluster_serves_those_who_show_who_they_are_and_nobody_else() {
         let (code, said) = secrets.run("certs", None, &[order, &["-c", &coordinator]].concat());
         assert_eq!(code, Some(0), "{order:?} {said}");
     }
+    for (token, cause) in [(None, "--token-file"), (Some("shop"), "the scope `monitor`")] {
+        let (code, said) = secrets.run("certs", token, &["ctl", "log", "n1", "-c", &coordinator]);
+        assert!(code == Some(1) && said.contains(cause), "{code:?} {said}");
+        assert!(!said.contains("does not answer"), "{said}");
+    }
     let set = |token: &str, level: &str| {
         let order = ["ctl", "log", "n1", "c1", "--set-level", level, "-c", &coordinator];
         secrets.run("certs", Some(token), &order)
@@ -349,6 +354,23 @@ fn a_repeated_command_keeps_the_token_that_it_saved_the_first_time() {
         (token, entries)
     );
     assert!(!fs::exists(secrets.path("other")).expect("a folder"), "it would hold no valid token");
+}
+
+#[test]
+fn a_file_of_tokens_that_nothing_can_be_appended_to_is_refused_with_the_cure() {
+    let folder = TempDir::new().expect("a folder");
+    let file = folder.path().join("tokens.yaml");
+    let entry = format!("a: {{sha256: {}, scopes: [read]}}", "ab".repeat(32));
+    for text in ["{}\n".to_owned(), format!("  {entry}\n"), format!("{entry}\n...\n")] {
+        fs::write(&file, &text).expect("written");
+        let refused = tako(&["token", "b", "--scope=read", "--file", file.to_str().expect("text")]);
+        assert_eq!(refused.status.code(), Some(2), "{refused:?}");
+        assert!(
+            String::from_utf8_lossy(&refused.stderr).contains("start of a line"),
+            "{refused:?}"
+        );
+        assert_eq!(fs::read_to_string(&file).expect("readable"), text);
+    }
 }
 
 #[test]

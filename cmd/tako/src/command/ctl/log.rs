@@ -234,9 +234,7 @@ impl Follow {
             Ok(page) => page,
             Err(why) => {
                 if !self.is_away {
-                    events.push(
-                        self.own("warn", format!("{} does not answer: {why}", self.asked.address)),
-                    );
+                    events.push(self.own("warn", format!("{} {why}", self.asked.address)));
                 }
                 self.is_away = true;
                 return events;
@@ -267,6 +265,7 @@ impl Follow {
         events
     }
 
+    /// The error continues a sentence that begins with the address.
     async fn ask(&self, wait_seconds: u64) -> Result<Value, String> {
         let LogSource { address, .. } = &self.asked;
         let mut path = format!("/events?after={}&limit={PAGE}&wait={wait_seconds}", self.after);
@@ -275,8 +274,11 @@ impl Follow {
         }
         let request =
             self.http.get(address, &path).timeout(DEADLINE + Duration::from_secs(wait_seconds));
-        let bytes = request.bytes().await.map_err(|error| error.summary())?;
-        serde_json::from_slice(&bytes).map_err(|error| error.to_string())
+        let bytes = request.bytes().await.map_err(|error| match error.is_denied() {
+            true => format!("refuses: {}", error.summary()),
+            false => format!("does not answer: {}", error.summary()),
+        })?;
+        serde_json::from_slice(&bytes).map_err(|error| format!("does not answer: {error}"))
     }
 
     /// Makes an event about something that this command has noticed.
