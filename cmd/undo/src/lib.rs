@@ -25,4 +25,4 @@ pub use history::{History, State, parse_time};
 pub use report::{Action, Counts, Event, Overtaken, Report};
 pub use revert::{Order, Revert, Selection};
 pub use segments::point_of;
-pub use server::{Server, TOKEN_ADVICE};
+pub use server::{Server, TOKEN_ADVICE, is_repeatable};

@@ -108,7 +108,8 @@ impl Revert<'_> {
         let notes = Notes::of(self.history.backups, self.order);
         let start = notes.resume(self, own).await?;
         let Start { at_micros, begun_micros } = start;
-        if start != own {
+        let is_resumed = start != own;
+        if is_resumed {
             (self.tell)(Event::Resumes { at_micros, begun_micros });
         }
         if CLOCKS_APART < Duration::from_micros(begun_micros.saturating_sub(clock.start_micros)) {
@@ -117,7 +118,7 @@ impl Revert<'_> {
         if let Some(micros) = begun_micros.checked_sub(clock.now_micros()) {
             sleep(Duration::from_micros(micros)).await;
         }
-        let plan = match self.plan(start, clock).await {
+        let plan = match self.plan(start, is_resumed, clock).await {
             Ok(plan) => plan,
             Err(error) => {
                 // A refused revert must not lend its times to a later one.
@@ -128,12 +129,8 @@ impl Revert<'_> {
                 return Err(error);
             }
         };
-        let mut report = Report {
-            at_micros,
-            reached_micros: at_micros,
-            is_resumed: start != own,
-            ..Report::default()
-        };
+        let mut report =
+            Report { at_micros, reached_micros: at_micros, is_resumed, ..Report::default() };
         if !self.order.is_dry_run {
             if let Some(values) = &plan.values {
                 values.note_checked(self).await?;
@@ -155,7 +152,12 @@ impl Revert<'_> {
         Ok(report)
     }
 
-    async fn plan(&self, start: Start, clock: ClusterClock) -> Result<Plan, UndoError> {
+    async fn plan(
+        &self,
+        start: Start,
+        is_resumed: bool,
+        clock: ClusterClock,
+    ) -> Result<Plan, UndoError> {
         let mut plan = Plan { values: None, segments: None, undo_micros: clock.now_micros() };
         if let Some(selection) = &self.order.values {
             let values = values::Plan::make(self, selection, start, clock).await?;
@@ -163,7 +165,8 @@ impl Revert<'_> {
             plan.values = Some(values);
         }
         if let Some(selection) = &self.order.segments {
-            plan.segments = Some(segments::Plan::make(self, selection, start, clock).await?);
+            plan.segments =
+                Some(segments::Plan::make(self, selection, (start, is_resumed), clock).await?);
         }
         Ok(plan)
     }

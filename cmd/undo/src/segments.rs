@@ -180,7 +180,12 @@ struct Listed {
 }
 
 impl Listed {
-    async fn plan(self, server: &dyn Server, start: Start) -> Result<Planned, UndoError> {
+    async fn plan(
+        self,
+        server: &dyn Server,
+        start: Start,
+        is_resumed: bool,
+    ) -> Result<Planned, UndoError> {
         let Start { at_micros, begun_micros } = start;
         let points = match self.version_micros + VERSION_LAG_MICROS < at_micros {
             true => Vec::new(),
@@ -190,10 +195,20 @@ impl Listed {
             points.into_iter().partition(|it| begun_micros <= it.timestamp);
         let fate = if before.is_empty() && since.is_empty() {
             if self.exists { Fate::Unchanged } else { Fate::Absent }
-        } else if before.is_empty() || since.iter().any(Point::replaces_all) {
+        } else if before.is_empty() {
             Fate::Takes(Action::Keep)
-        } else {
+        } else if !since.iter().any(Point::replaces_all) {
             self.fate_of_changed(server, at_micros, &before).await?
+        } else if is_resumed {
+            // The last change counts as that of an earlier attempt if this one would make the same.
+            match (self.fate_of_changed(server, at_micros, &before).await?, since[0].cause.as_str())
+            {
+                (Fate::Takes(Action::Restore), "restore") => Fate::Unchanged,
+                (Fate::Absent, "delete") => Fate::Absent,
+                _ => Fate::Takes(Action::Keep),
+            }
+        } else {
+            Fate::Takes(Action::Keep)
         };
         Ok(Planned { id: self.id, fate, reached_micros: reached(&before, at_micros) })
     }
@@ -261,7 +276,7 @@ impl Plan {
     pub(crate) async fn make(
         revert: &Revert<'_>,
         selection: &Selection,
-        start: Start,
+        (start, is_resumed): (Start, bool),
         clock: ClusterClock,
     ) -> Result<Self, UndoError> {
         let cluster = revert.history.document.and_then(Published::cluster_id);
@@ -292,7 +307,8 @@ impl Plan {
                 listed.insert(id.clone(), Listed { id, exists, version_micros: version.micros });
             }
         }
-        let planned = stream::iter(listed.into_values()).map(|one| one.plan(revert.server, start));
+        let planned = stream::iter(listed.into_values())
+            .map(|one| one.plan(revert.server, start, is_resumed));
         let all: Vec<Planned> = planned.buffered(READS_AT_ONCE).try_collect().await?;
         // Before its start, a cluster has no state, not an empty one. But release 0.2.0 noted no start.
         let is_new = |it: &Planned| matches!(it.fate, Fate::Takes(Action::Delete));

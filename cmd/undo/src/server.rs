@@ -70,18 +70,24 @@ pub(crate) fn refusal(answer: &Response<Bytes>) -> UndoError {
     UndoError::new(kind, detail(answer))
 }
 
-/// True if a request that got 503 may be sent again. A value's write may, because its fixed timestamp gives it the same
-/// version. A second restore or deletion of a database could replace what clients have written since the first one.
-fn may_repeat(request: &Request<Bytes>, answer: &Response<Bytes>) -> bool {
+/// True if a request of a revert may be sent again, although it may have been carried out. A value's write may, because
+/// its fixed timestamp gives it the same version. A second restore or deletion of a database could replace what clients
+/// have written since the first one.
+#[must_use]
+pub fn is_repeatable(request: &Request<Bytes>) -> bool {
     let path = request.uri().path();
-    let problem: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
-    let is_refused = matches!(problem["title"].as_str(), Some("unavailable" | "busy"));
     // The SQL of a revert only reads the past.
     request.method() == Method::GET
         || path.starts_with("/sql/")
         || path == "/batch"
         || path.starts_with("/values/")
-        || (path.starts_with("/segments/") && is_refused)
+}
+
+/// True if a request that got 503 may be sent again.
+fn may_repeat(request: &Request<Bytes>, answer: &Response<Bytes>) -> bool {
+    let problem: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+    let is_refused = matches!(problem["title"].as_str(), Some("unavailable" | "busy"));
+    is_repeatable(request) || (request.uri().path().starts_with("/segments/") && is_refused)
 }
 
 impl dyn Server + '_ {

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use clap::Args;
 use tako_types::{ClusterId, ErrorKind};
-use tako_undo::{Server, TOKEN_ADVICE, UndoError};
+use tako_undo::{Server, TOKEN_ADVICE, UndoError, is_repeatable};
 
 use crate::{
     command::{
@@ -41,6 +41,8 @@ pub(super) struct AtUrl {
 pub(super) struct Servers {
     http: Http,
     urls: Vec<String>,
+    /// True if there are none because the cluster sleeps.
+    is_asleep: bool,
     /// The one that has answered last.
     first: Cell<usize>,
 }
@@ -105,19 +107,22 @@ impl AtUrl {
     /// Looks the servers up once, for many requests.
     pub(super) async fn servers(&self) -> Result<Servers, Failure> {
         let http = Http::new(&self.coordinators.ask)?;
-        let (urls, cluster) = self.urls(&http).await?;
-        Ok(Servers { http: http.of_cluster(self.cluster.or(cluster)), urls, first: Cell::new(0) })
-    }
-
-    /// The servers to try, and their cluster if they come from its configuration.
-    async fn urls(&self, http: &Http) -> Result<(Vec<String>, Option<ClusterId>), Failure> {
+        let first = Cell::new(0);
         if let Some(url) = self.url.as_ref().filter(|url| !url.trim().is_empty()) {
-            return Ok((vec![http.base_url(url)], None));
+            let urls = vec![http.base_url(url)];
+            return Ok(Servers {
+                http: http.of_cluster(self.cluster),
+                urls,
+                is_asleep: false,
+                first,
+            });
         }
-        let (_, view) = self.look().await?;
-        let active = view.published.config.active_deployment();
-        let addresses = active.nodes().filter_map(|node| node.http_address());
-        Ok((addresses.map(|address| http.url(address)).collect(), view.published.cluster_id()))
+        let (_, View { published, .. }) = self.look().await?;
+        let is_asleep = published.is_asleep();
+        let nodes = published.config.active_deployment().nodes().filter(|_| !is_asleep);
+        let urls = nodes.filter_map(|node| Some(http.url(node.http_address()?))).collect();
+        let http = http.of_cluster(self.cluster.or(published.cluster_id()));
+        Ok(Servers { http, urls, is_asleep, first })
     }
 }
 
@@ -167,14 +172,20 @@ impl Servers {
                 Err(Miss::Final(failure)) => return Err(failure),
             }
         }
-        if troubles.is_empty() {
+        if self.is_asleep {
+            return Err(Failure::unavailable("the cluster sleeps; wake it with tako node --join"));
+        } else if troubles.is_empty() {
             return Err(Failure::unavailable("no node has an HTTP port; give --url of a proxy"));
         }
         Err(Failure::unavailable(troubles.join("; ")))
     }
 
     /// Sends a request of a revert to one server. The revert reads refusals itself.
-    async fn pass_on(&self, url: &str, request: &hyper::Request<Bytes>) -> Result<Answer, Miss> {
+    async fn pass_on(
+        &self,
+        url: &str,
+        request: &hyper::Request<Bytes>,
+    ) -> Result<hyper::Response<Bytes>, Miss> {
         let (method, uri) = (request.method(), request.uri());
         let copies = method == Method::POST && uri.path().starts_with("/segments/");
         let sent = self
@@ -183,17 +194,22 @@ impl Servers {
             .timeout(if copies { COPY_DEADLINE } else { DEADLINE })
             .headers(request.headers().clone())
             .body(request.body().clone());
-        match sent.send_for_any_status().await {
-            Ok(answer) if answer.status() == StatusCode::MISDIRECTED_REQUEST => Err(Miss::TryNext(
-                format!("{url}: this server belongs to another cluster than the store"),
-            )),
-            Ok(answer) => Ok(answer),
-            // The request did not reach this server, or changes nothing.
-            Err(error) if matches!(error, HttpError::Unreachable(_)) || method == Method::GET => {
-                Err(Miss::TryNext(format!("{url}: {error}")))
+        let miss = |error: HttpError| {
+            let text = format!("{url}: {error}");
+            match matches!(error, HttpError::Unreachable(_)) || is_repeatable(request) {
+                true => Miss::TryNext(text),
+                false => Miss::Final(Failure::unavailable(text)),
             }
-            Err(error) => Err(Miss::Final(Failure::unavailable(format!("{url}: {error}")))),
+        };
+        let answer = sent.send_for_any_status().await.map_err(miss)?;
+        let (status, headers) = (answer.status(), answer.headers().clone());
+        if status == StatusCode::MISDIRECTED_REQUEST {
+            let text = format!("{url}: this server belongs to another cluster than the store");
+            return Err(Miss::TryNext(text));
         }
+        let mut whole = hyper::Response::new(answer.bytes().await.map_err(miss)?);
+        (*whole.status_mut(), *whole.headers_mut()) = (status, headers);
+        Ok(whole)
     }
 }
 
@@ -209,14 +225,51 @@ impl Server for Servers {
         &self,
         request: hyper::Request<Bytes>,
     ) -> Result<hyper::Response<Bytes>, UndoError> {
-        let unavailable = |text: String| UndoError::new(ErrorKind::Unavailable, text);
-        let ask = async |url: &str| Ok((url.to_owned(), self.pass_on(url, &request).await?));
-        let (url, answer) =
-            self.in_turn(ask).await.map_err(|failure| unavailable(failure.to_string()))?;
-        let (status, headers) = (answer.status(), answer.headers().clone());
-        let body = answer.bytes().await.map_err(|error| unavailable(format!("{url}: {error}")))?;
-        let mut whole = hyper::Response::new(body);
-        (*whole.status_mut(), *whole.headers_mut()) = (status, headers);
-        Ok(whole)
+        let answer = self.in_turn(async |url: &str| self.pass_on(url, &request).await).await;
+        answer.map_err(|failure| UndoError::new(ErrorKind::Unavailable, failure.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+        net::TcpListener,
+    };
+
+    use super::*;
+    use crate::security::{AskArgs, TlsArgs};
+
+    const WHOLE: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
+
+    /// The URL of a server that sends these bytes, and closes the connection.
+    async fn server(answer: &'static str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("its address"));
+        tokio::spawn(async move {
+            let mut lines = BufReader::new(listener.accept().await.expect("a client").0).lines();
+            while lines.next_line().await.expect("a request").is_some_and(|it| !it.is_empty()) {}
+            lines.into_inner().write_all(answer.as_bytes()).await.expect("sent");
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn a_revert_goes_on_at_the_next_node_unless_it_could_restore_a_database_twice() {
+        // Another test may have installed it.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let ask = AskArgs { tls: TlsArgs { tls: None }, token_file: None };
+        for last_words in ["", &WHOLE[..WHOLE.len() - 1]] {
+            for (path, goes_on) in [("/batch", true), ("/segments/shop?restore", false)] {
+                let servers = Servers {
+                    http: Http::new(&ask).expect("a client"),
+                    urls: vec![server(last_words).await, server(WHOLE).await],
+                    is_asleep: false,
+                    first: Cell::new(0),
+                };
+                let request = hyper::Request::post(path).body(Bytes::new()).expect("a request");
+                assert_eq!(servers.send(request).await.is_ok(), goes_on, "{path} {last_words:?}");
+            }
+        }
     }
 }

@@ -110,6 +110,10 @@ fn a_revert_outlasts_a_short_outage_but_repeats_no_change_whose_outcome_is_unkno
 
     let (code, said) = revert(&[("?restore", Fault::OutcomeUnknown)]);
     assert!(code == Some(6) && said.contains("outcome unknown"), "{said}");
+
+    let said = cluster.must_order(&["ctl", "revert", "--at", &then, "--segments", ""]);
+    assert!(said.contains("1 unchanged, 0 kept") && !said.contains("keep  "), "{said}");
+    assert_eq!([read(&cluster, "shop"), read(&cluster, "new")], ["then", "404"]);
 }
 
 #[test]
