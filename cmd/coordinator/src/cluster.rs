@@ -60,26 +60,37 @@ pub(crate) async fn create_next(
     next: &Document,
 ) -> Result<Created, StoreError> {
     // With a configuration in it, the store would no longer count as empty, so `--accept-loss` and restores would refuse it.
-    if before.is_some_and(|it| it.cluster.is_some())
-        && store.cluster(None).await?.is_none()
-        && store.latest().await?.is_none()
-    {
+    if before.is_some_and(|it| it.cluster.is_some()) && is_empty(store).await? {
         let url = store.url();
         return Err(StoreError::new(format!("{url} was emptied; put its newest copy back")));
     }
     store.create(next.published.epoch.number, next.bytes.clone()).await
 }
 
+/// A store without a cluster's id may still have the configurations, while the nodes use another one.
+async fn is_empty(store: &dyn ConfigStore) -> Result<bool, StoreError> {
+    Ok(store.cluster(None).await?.is_none() && store.latest().await?.is_none())
+}
+
 /// Puts the configuration in force into a store that has lost it. Backups, restores and new nodes need it there.
+///
+/// # Errors
+/// Also if the store is empty, or holds another cluster. While the cluster sleeps, no node would report that.
 pub(crate) async fn store_again(
     store: &dyn ConfigStore,
     in_force: Published,
 ) -> Result<(), CoordinatorError> {
-    let found = store.cluster(None).await?.map(|found| found.id);
-    if found.is_some() && found == in_force.cluster_id() {
-        let epoch = in_force.epoch;
-        tracing::warn!(%epoch, "the object store had lost the configuration in force, and gets it again");
-        store.create(epoch.number, in_force.of_cluster(None).encode().into()).await?;
+    let Some(own) = in_force.cluster_id() else { return Ok(()) };
+    let fault = |what: &str| Err(StoreError::new(format!("{} {what}", store.url())).into());
+    match store.cluster(None).await? {
+        Some(found) if found.id == own => {
+            let epoch = in_force.epoch;
+            tracing::warn!(%epoch, "the object store had lost the configuration in force, and gets it again");
+            store.create(epoch.number, in_force.of_cluster(None).encode().into()).await?;
+        }
+        Some(found) if !found.continues(own) => return fault("holds another cluster"),
+        None if is_empty(store).await? => return fault("was emptied"),
+        _ => {}
     }
     Ok(())
 }

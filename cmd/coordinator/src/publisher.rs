@@ -53,6 +53,8 @@ use crate::{
 
 /// Interval between two requests for the nodes' status during a migration.
 const DRIVE_EVERY: Duration = Duration::from_millis(250);
+/// Longest pause before the store is asked again after a failure, so that the status soon shows its end.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(3);
 
 /// The result of a look at the file or the store.
 enum PollResult {
@@ -270,6 +272,9 @@ impl Publisher {
                 Ok(PollResult::Settled) => None,
                 Err(error) => Some(error.to_string()),
             };
+            if matches!(source, Source::Store) && trouble.is_some() {
+                ask.reset_after(ask.period().min(ASK_AGAIN_AFTER));
+            }
             if self.shared.note(source, trouble.clone())
                 && let Some(trouble) = trouble
             {

@@ -78,6 +78,28 @@ fn a_node_with_a_mistyped_or_missing_store_does_not_wake_a_cluster() {
 }
 
 #[test]
+fn commands_say_that_a_cluster_sleeps_and_that_its_store_was_emptied() {
+    let mut cluster = sleeping();
+    let node = cluster.join("a");
+    must_put(cluster.proxy, "key", "value");
+    assert!(cluster.end_by_hand(node, Signal::TERM).success());
+    let (code, said) = cluster.order(&["ctl", "scrub"]);
+    assert!(code == Some(6) && said.contains("the cluster sleeps"), "{code:?} {said}");
+
+    let (store, away) = (cluster.var().join("store"), beside(&cluster, "away"));
+    fs::rename(&store, &away).and_then(|()| fs::create_dir(&store)).expect("replaced");
+    let said = wait_for("the report", || {
+        Some(cluster.order(&["ctl", "status"])).filter(|(code, _)| *code == Some(1))
+    });
+    assert!(said.1.contains("was emptied") && !said.1.contains("all data is in"), "{said:?}");
+
+    fs::remove_dir_all(&store).and_then(|()| fs::rename(&away, &store)).expect("put back");
+    wait_for("its end", || (cluster.order(&["ctl", "status"]).0 == Some(0)).then_some(()));
+    cluster.join("b");
+    assert_eq!(must_get(cluster.proxy, "key").as_deref(), Some("value"));
+}
+
+#[test]
 fn an_empty_disk_at_the_address_of_the_only_node_is_a_loss_unless_the_cluster_slept() {
     let mut cluster = sleeping();
     let (store, port) = (cluster.var().join("store"), free_port().to_string());

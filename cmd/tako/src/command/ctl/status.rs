@@ -187,7 +187,10 @@ fn table(document: &Published, coordinator: &Value, summary: &Summary, nodes: &[
         text.push_str(&format!("\n{line}"));
     }
     if document.is_asleep() {
-        return text + "\nasleep: all data is in the object store, until a node joins";
+        return match coordinator["store_error"].is_null() {
+            true => text + "\nasleep: all data is in the object store, until a node joins",
+            false => text + "\nasleep: no node has a copy of the data",
+        };
     }
     for node in nodes.iter().filter(|node| node["epoch"] != document.epoch.number) {
         if let Some((id, why)) = node["id"].as_str().zip(node["configuration_refused"].as_str()) {
