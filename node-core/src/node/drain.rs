@@ -56,7 +56,8 @@ impl Node {
     }
 
     /// True if this node has records that no step can take, because the store has lost earlier steps.
-    fn keeps_unstorable(&self) -> bool {
+    #[must_use]
+    pub fn keeps_unstorable(&self) -> bool {
         let engine = self.replica.engine();
         engine.mismatches().into_keys().any(|p| 0 < engine.partition_status(p).uncovered)
     }

@@ -249,10 +249,16 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     let vacated = member.vacate(&node).await;
     otlp.stop().await;
     if !is_drained {
+        let (cause, cure) = match node.keeps_unstorable() {
+            true => (
+                ", because the object store has lost data".to_owned(),
+                "put the lost objects back, ",
+            ),
+            false => (format!(" within {:?}", args.drain_timeout), ""),
+        };
         let text = format!(
-            "the drain did not end within {:?}, so some writes are only in journals: keep the data folder, \
-             and start the node again",
-            args.drain_timeout
+            "the drain did not end{cause}, so some writes are only in journals: keep the data folder, \
+             {cure}and start the node again"
         );
         return Err(Failure::new(ErrorKind::Deadline, text));
     }

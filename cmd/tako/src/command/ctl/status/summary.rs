@@ -56,8 +56,10 @@ impl Summary {
             }),
         );
         // Other nodes do not call its HTTP port, and keep their connections after a change of its certificate.
-        if best.is_some_and(is_whole) {
-            troubles.extend(nodes.iter().filter_map(unanswered));
+        // They also need a moment to notice that it has failed.
+        if let Some(best) = best {
+            let is_news = |node: &&Value| silent(best).all(|other| other != id(node));
+            troubles.extend(nodes.iter().filter(is_news).filter_map(unanswered));
         }
         if !troubles.is_empty() && best.is_some_and(is_whole) {
             state = Some(format!("degraded: {}", troubles.remove(0)));
@@ -166,6 +168,17 @@ mod tests {
         assert_eq!(summary.lines, ["degraded: n2 does not answer this command: refused"]);
         nodes[1]["http"] = Value::Null;
         assert!(Summary::of(&Value::Null, &nodes).is_whole, "it needs no HTTP port");
+    }
+
+    #[test]
+    fn a_second_failure_is_named_before_the_last_node_has_noticed_it() {
+        let dead =
+            |id: &str| json!({"id": id, "state": "silent", "http": "h:80", "why": "refused"});
+        let nodes = [node("n1", "degraded: n2 silent for 5 s", &["n2"]), dead("n2"), dead("n3")];
+        assert_eq!(
+            Summary::of(&Value::Null, &nodes).lines,
+            ["degraded: n2 silent for 5 s", "n3 does not answer this command: refused"]
+        );
     }
 
     #[test]
