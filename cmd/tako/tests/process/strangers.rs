@@ -83,8 +83,10 @@ fn commands_say_that_a_cluster_sleeps_and_that_its_store_was_emptied() {
     let node = cluster.join("a");
     must_put(cluster.proxy, "key", "value");
     assert!(cluster.end_by_hand(node, Signal::TERM).success());
-    let (code, said) = cluster.order(&["ctl", "scrub"]);
-    assert!(code == Some(6) && said.contains("the cluster sleeps"), "{code:?} {said}");
+    for order in [&["ctl", "scrub"][..], &["ctl", "revert", "--at", "-1s", "--key", "key"]] {
+        let (code, said) = cluster.order(order);
+        assert!(code == Some(6) && said.contains("the cluster sleeps"), "{code:?} {said}");
+    }
 
     let (store, away) = (cluster.var().join("store"), beside(&cluster, "away"));
     fs::rename(&store, &away).and_then(|()| fs::create_dir(&store)).expect("replaced");

@@ -109,6 +109,9 @@ pub(crate) async fn run(args: ScrubArgs) -> Result<ExitCode, Failure> {
             format!("there is no partition {p}; the cluster has {}", document.config.partitions);
         return Err(Failure::invalid(text));
     }
+    if document.is_asleep() {
+        return Err(Failure::unavailable(super::servers::ASLEEP));
+    }
     let id = NodeId::new(&format!("ctl-{}", std::process::id()));
     let peers = Peers::new(network, PeerOptions::new(id));
     let mut asked = whom_to_ask(&peers, &document).await;

@@ -19,6 +19,8 @@ use crate::{
     http::{Answer, Http, HttpError, Method, Refusal, Request, StatusCode},
 };
 
+/// The failure of a command that needs a node, while the cluster has none.
+pub(super) const ASLEEP: &str = "the cluster sleeps; wake it with tako node --join";
 /// Longer than a request for values may take at a node.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Time for the restore of a segment, which copies it.
@@ -173,7 +175,7 @@ impl Servers {
             }
         }
         if self.is_asleep {
-            return Err(Failure::unavailable("the cluster sleeps; wake it with tako node --join"));
+            return Err(Failure::unavailable(ASLEEP));
         } else if troubles.is_empty() {
             return Err(Failure::unavailable("no node has an HTTP port; give --url of a proxy"));
         }
