@@ -43,14 +43,14 @@ const HELD_BACK_MAX: Duration = Duration::from_secs(10);
 
 /// Runs requests on segments that other processes send to this node.
 pub trait SegmentService: Send + Sync {
-    /// Judges a part of a segment that a scrub has read, and deletes it if nothing names it.
+    /// Judges a part of a segment that a scrub has read, and deletes it if nothing names it. Returns false if that fails.
     fn on_part<'a>(
         &'a self,
         client: &'a Arc<QuorumClient>,
         segment: &'a [u8],
         part: u64,
         made_micros: u64,
-    ) -> BoxFuture<'a, ()>;
+    ) -> BoxFuture<'a, bool>;
 
     /// Runs the request `call` with its body. Returns the answer and its body.
     ///

@@ -21,6 +21,7 @@ use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    judging::Judging,
     overdue::AFTER_START,
     schedule::{Schedule, ScrubPart},
     stored_segments::Lack,
@@ -84,6 +85,7 @@ pub struct Healer {
     interval_min: Duration,
     /// Judges the parts of segments that a scrub reads.
     pub(super) segments: Option<Arc<dyn SegmentService>>,
+    pub(super) judging: Judging,
 }
 
 impl Healer {
@@ -106,6 +108,7 @@ impl Healer {
             ordered: Notify::new(),
             interval_min,
             segments,
+            judging: Judging::default(),
         })
     }
 

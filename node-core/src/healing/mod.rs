@@ -8,9 +8,9 @@
 //!                           └► orphans: unused files in the store (by hand only)
 //! ```
 //! In reading order: [`schedule`] and [`read_rate`] (when and how fast, pure) · [`healer`] (the
-//! owner) · [`pass`] (a partition's snapshot) · [`pages`] · [`mend`] (a bad record) · [`unrepaired`] · [`journal`] ·
-//! [`orphans`] · [`stored_segments`] (heads without their pages). [`segments`] mends segments after a loss, for
-//! refills and steps.
+//! owner) · [`pass`] (a partition's snapshot) · [`pages`] · [`judging`] · [`mend`] (a bad record) · [`unrepaired`] ·
+//! [`journal`] · [`orphans`] · [`stored_segments`] (heads without their pages). [`segments`] mends segments after a
+//! loss, for refills and steps.
 //!
 //! One replica of each partition reads its snapshot once per interval, and each node reads its own
 //! journal. Every replica compares its cache with the rows that were read. A node drops a partition
@@ -21,6 +21,7 @@
 
 mod healer;
 mod journal;
+mod judging;
 mod mend;
 mod orphans;
 mod overdue;

@@ -8,23 +8,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream::FuturesUnordered};
 use tako_flatbuf::{PartitionScrub, Record, Request, Response};
 use tako_snapshot::{Checkpoint, NeededBy, ScannedPage, SnapshotError, Unreadable};
-use tako_types::{
-    Kind, NAMESPACE_PARTS, PartitionId, StepNumber, StoredKey, Version, limits::CALL_DEADLINE,
-};
+use tako_types::{PartitionId, StepNumber, StoredKey, Version, limits::CALL_DEADLINE};
 
 use super::{
     Healer,
+    judging::Part,
     overdue::{Noting, OVERDUE_SLOT},
     pages::{Pages, Stopped},
     schedule::ScrubPart,
     stored_segments::PartsRead,
 };
-
-/// Segments whose parts are judged at the same time.
-const JUDGED_AT_ONCE: usize = 8;
 
 /// A damaged row.
 struct BadRow {
@@ -32,15 +27,6 @@ struct BadRow {
     why: String,
     /// The version in the row, if it is readable.
     claimed: Option<Version>,
-}
-
-/// The segment, the number and the time of a part, if the record is one.
-fn part_of(record: &Record) -> Option<(Vec<u8>, u64, u64)> {
-    let key = record.key();
-    let key = key.key();
-    let is_part = key.namespace() == NAMESPACE_PARTS && record.kind() == Kind::Value;
-    let (segment, part) = StoredKey::split_part(key.bytes()).filter(|_| is_part)?;
-    Some((segment.to_vec(), part, record.version().micros))
 }
 
 impl Healer {
@@ -172,6 +158,7 @@ impl Healer {
     /// Examines each row. Returns true if all blocks were readable.
     async fn read_rows(&self, p: PartitionId, mut pages: Pages<'_>) -> Result<bool, Stopped> {
         let (mut read, mut noting, mut is_readable) = (PartsRead::default(), Noting::new(), true);
+        self.judging.begin_pass();
         loop {
             let page = pages.next().await?;
             let (more, bytes) = (page.more, page.bytes);
@@ -232,7 +219,7 @@ impl Healer {
             match self.check(p, &key, bytes) {
                 Ok(record) => {
                     held.push((record.key().digest(), record.version()));
-                    parts.extend(part_of(&record));
+                    parts.extend(Part::of(&record));
                     read.add(&record);
                 }
                 Err(row) => bad.push(row),
@@ -263,22 +250,13 @@ impl Healer {
         }
     }
 
-    /// Has the parts of a page judged: those of one segment in turn, because each may write its head.
-    async fn judge_parts(&self, mut parts: Vec<(Vec<u8>, u64, u64)>) {
+    async fn judge_parts(&self, mut parts: Vec<Part>) {
         let Some(segments) = &self.segments else { return };
-        parts.sort_unstable();
-        let mut judging = FuturesUnordered::new();
-        for of_one in parts.chunk_by(|one, other| one.0 == other.0).collect::<Vec<_>>() {
-            if judging.len() == JUDGED_AT_ONCE {
-                judging.next().await;
-            }
-            judging.push(async move {
-                for (segment, part, made_micros) in of_one {
-                    segments.on_part(&self.serving, segment, *part, *made_micros).await;
-                }
-            });
-        }
-        while judging.next().await.is_some() {}
+        self.judging
+            .page(&mut parts, |part| {
+                segments.on_part(&self.serving, &part.segment, part.number, part.made_micros)
+            })
+            .await;
     }
 
     /// Checks a row; returns the record if it is intact.

@@ -187,12 +187,14 @@ impl SegmentService for Service {
         segment: &'a [u8],
         part: u64,
         made_micros: u64,
-    ) -> BoxFuture<'a, ()> {
+    ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let Ok(id) = SegmentId::new(segment) else { return };
-            if let Err(error) = self.0.collector.judge_part(client, &id, part, made_micros).await {
+            let Ok(id) = SegmentId::new(segment) else { return false };
+            let judged = self.0.collector.judge_part(client, &id, part, made_micros).await;
+            if let Err(error) = &judged {
                 tracing::debug!(segment = id.as_str(), part, "the next scrub judges it: {error}");
             }
+            judged.is_ok()
         })
     }
 
