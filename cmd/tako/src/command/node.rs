@@ -7,6 +7,7 @@ mod claim;
 mod join;
 pub(super) mod memory;
 mod meter;
+mod reserved_port;
 
 use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
@@ -148,8 +149,8 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     };
     let given = args.id.as_deref().map(NodeId::new);
     let mut member = Member::new(network.clone(), &source, given.clone());
-    let id = match given.filter(|_| !joins) {
-        Some(id) => id,
+    let (id, _reserved_ports) = match given.filter(|_| !joins) {
+        Some(id) => (id, Vec::new()),
         None => match shutdown
             .run_until_cancelled(join::join(&args, &var, store.as_ref(), &mut member))
             .await

@@ -1,7 +1,7 @@
 //! The arguments of `tako node --join`, and the address that such a node announces.
 
 use std::{
-    net::{Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs as _, UdpSocket},
+    net::{Ipv4Addr, Ipv6Addr, ToSocketAddrs as _, UdpSocket},
     path::Path,
     sync::Arc,
 };
@@ -12,7 +12,7 @@ use tako_journal::FsDisk;
 use tako_snapshot::Store;
 use tako_types::{NodeId, config::check_name, limits::BUCKET_WEIGHT_MAX};
 
-use super::NodeArgs;
+use super::{NodeArgs, reserved_port::ReservedPort};
 use crate::{
     arguments::{host, host_and_port},
     command::seed,
@@ -55,13 +55,14 @@ fn weight(text: &str) -> Result<f64, String> {
     })
 }
 
-/// Waits until the cluster has a place for this node, and returns its id.
+/// Waits until the cluster has a place for this node. Returns its id, and its ports, which stay reserved until they
+/// are dropped.
 pub(super) async fn join(
     args: &NodeArgs,
     var: &Path,
     store: Option<&Store>,
     member: &mut Member,
-) -> Result<NodeId, Failure> {
+) -> Result<(NodeId, Vec<ReservedPort>), Failure> {
     let JoinArgs { join, advertise, rpc_port, zone, weight } = &args.join;
     args.id
         .as_deref()
@@ -81,23 +82,24 @@ pub(super) async fn join(
     })?;
     // The ports are held during the wait. So a port in use fails here, before the cluster begins a move.
     let own = args.listen.as_deref().unwrap_or(&host);
-    let (_rpc, rpc_port) = reserve(own, *rpc_port, before.as_ref().map(|it| it.rpc_port))?;
-    let (_http, http_port) = reserve(own, args.port, before.and_then(|it| it.http_port))?;
+    let rpc = reserve(own, *rpc_port, before.as_ref().map(|it| it.rpc_port))?;
+    let http = reserve(own, args.port, before.and_then(|it| it.http_port))?;
     let machine = Machine {
         token: format!("m{:016x}", seed()),
         host,
-        rpc_port,
-        http_port: Some(http_port),
+        rpc_port: rpc.number,
+        http_port: Some(http.number),
         memcached_port: args.memcached_port,
         zone: zone.clone(),
         weight: weight.unwrap_or(1.0),
         accept_loss: args.accept_loss,
     };
-    member.join(ticket, machine, store).await.map_err(|error| match error {
+    let id = member.join(ticket, machine, store).await.map_err(|error| match error {
         JoinError::Disk(error) => of_disk(error),
         JoinError::Foreign(error) => Failure::invalid(error.to_string()),
         JoinError::Store(error) => (*error).into(),
-    })
+    })?;
+    Ok((id, vec![rpc.open_to_server(), http.open_to_server()]))
 }
 
 /// This machine's address on the route to another one. No packet is sent.
@@ -113,20 +115,14 @@ fn address_towards(other: &str) -> Option<String> {
 }
 
 /// Binds the given port, otherwise that of the last start, otherwise a free one.
-fn reserve(
-    host: &str,
-    given: Option<u16>,
-    before: Option<u16>,
-) -> Result<(TcpListener, u16), Failure> {
-    let bind = |port| TcpListener::bind((host, port));
+fn reserve(host: &str, given: Option<u16>, before: Option<u16>) -> Result<ReservedPort, Failure> {
+    let bind = |port| ReservedPort::bind(host, port);
     let bound = match given {
         Some(port) => bind(port),
         None => bind(before.unwrap_or(0)).or_else(|_| bind(0)),
     };
-    bound.and_then(|listener| listener.local_addr().map(|at| (listener, at.port()))).map_err(
-        |error| {
-            let port = given.map_or(String::new(), |port| format!(", port {port}"));
-            Failure::unavailable(format!("cannot listen at {host}{port}: {error}"))
-        },
-    )
+    bound.map_err(|error| {
+        let port = given.map_or(String::new(), |port| format!(", port {port}"));
+        Failure::unavailable(format!("cannot listen at {host}{port}: {error}"))
+    })
 }
