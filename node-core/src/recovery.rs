@@ -36,7 +36,11 @@ pub(crate) use self::{
     doubts::{Doubts, settle_doubts},
     early_steps::ask_for_early_steps,
 };
-use crate::{engine::Engine, replica::Replica, replica_client::ReplicaClient};
+use crate::{
+    engine::{Engine, View},
+    replica::Replica,
+    replica_client::ReplicaClient,
+};
 
 /// Partitions opened or refilled at the same time.
 const AT_ONCE: usize = 8;
@@ -108,8 +112,6 @@ pub(crate) async fn open_views_of(
 
 /// Like [`open_views`], for one partition.
 pub(crate) async fn open_view(engine: &Arc<Engine>, p: PartitionId) -> Option<LostState> {
-    // Only the LSN found at the opening counts; entries added since prove nothing.
-    let last = engine.found_lsn();
     let mut wait = Duration::from_millis(200);
     let view = loop {
         match engine.enter(p).await {
@@ -121,6 +123,18 @@ pub(crate) async fn open_view(engine: &Arc<Engine>, p: PartitionId) -> Option<Lo
             }
         }
     };
+    lost_state(engine, p, &view)
+}
+
+/// True if the partition's view covers entries that this folder lacks.
+pub(crate) fn is_rolled_back(engine: &Engine, p: PartitionId) -> bool {
+    let shown = engine.view(p).and_then(|view| lost_state(engine, p, &view));
+    matches!(shown, Some(LostState::RolledBack { .. }))
+}
+
+fn lost_state(engine: &Engine, p: PartitionId, view: &View) -> Option<LostState> {
+    // Only the LSN found at the opening counts; entries added since prove nothing.
+    let last = engine.found_lsn();
     let (known, covered) = view.meta.coverage.get(engine.node()).copied()?;
     if known > engine.incarnation() {
         return Some(LostState::OldFolder { known });

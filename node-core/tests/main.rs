@@ -31,6 +31,7 @@ mod recovery;
 mod replica;
 mod restarts;
 mod restored;
+mod returning;
 mod rewrites;
 mod safety;
 mod schedules;

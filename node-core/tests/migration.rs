@@ -4,7 +4,6 @@
 use std::{
     path::PathBuf,
     sync::{Arc, mpsc},
-    time::Duration,
 };
 
 use crate::common::{
@@ -17,11 +16,7 @@ use crate::common::{
 use tako_flatbuf::{NodeState, PutOutcome, Request};
 use tako_journal::fault::MemDisk;
 use tako_types::{ErrorKind, Kind, Lsn, PartitionId, config::Phase};
-use tokio::{
-    sync::oneshot,
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::{sync::oneshot, task::spawn_blocking, time::sleep};
 
 const OLD: [&str; 3] = ["n1", "n2", "n3"];
 const ONE_NODE: Move =
@@ -249,140 +244,6 @@ async fn an_aborted_target_that_is_used_again_starts_from_nothing() {
     eventually("it votes", async || vote_of(cluster.node("n4"), "k").await.is_some()).await;
     let found = value_of(cluster.node("n4"), "k").await.flatten();
     assert_eq!(found.as_deref(), Some("between"));
-}
-
-/// n4 replaces n3 while n3 is down; n3 returns later.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_node_that_is_added_again_with_old_records_revives_nothing() {
-    const THERE: Move =
-        Move { interval: "300ms", from: ("d", &[&[1, 2, 3]]), to: ("t", &[&[1, 2, 4]]) };
-    const BACK: Move =
-        Move { interval: "300ms", from: ("t", &[&[1, 2, 4]]), to: ("d", &[&[1, 2, 3]]) };
-    let mut cluster = Cluster::started(&THERE.start(), &OLD).await;
-    cluster.write_both("n1", "first", Kind::Value, "v").await;
-    cluster.covered().await;
-    // When n3 leaves, it is the only node that still has this record.
-    cluster.faults.refuse_all();
-    cluster.write_both("n1", "k", Kind::Value, "old").await;
-    cluster.crash("n3").await;
-    cluster.faults.clear();
-    cluster.join_at(THERE.phase(2, Phase::Join, vec![])).await;
-    cluster.publish(&THERE.phase(3, Phase::WriteBoth, vec![])).await;
-    cluster.write_both("n1", "k", Kind::Tombstone, "").await;
-    let barrier = cluster.barrier(&["n1", "n2"], 3).await;
-    cluster.publish(&THERE.phase(4, Phase::ReadNew, barrier)).await;
-    cluster.publish(&THERE.phase(5, Phase::Leave, vec![])).await;
-    cluster.publish(&THERE.end(6)).await;
-    let mut round = 0;
-    eventually("the tombstone is purged", async || {
-        round += 1;
-        for n in 0..16 {
-            let value = round.to_string();
-            cluster.write_both("n1", &format!("other{n}"), Kind::Value, &value).await;
-        }
-        cluster.covered().await;
-        let purged = cluster.nodes.values().map(|node| {
-            node.snapshotter.metrics().purged.load(std::sync::atomic::Ordering::Relaxed)
-        });
-        purged.sum::<u64>() >= 1
-    })
-    .await;
-    cluster.publish(&BACK.phase(7, Phase::Join, vec![])).await;
-    cluster.start("n3").await;
-    eventually("n3 has the document", async || cluster.node("n3").config.epoch().number == 7).await;
-    eventually("n3 serves", async || cluster.state("n3") == NodeState::Serving).await;
-    cluster.publish(&BACK.phase(8, Phase::WriteBoth, vec![])).await;
-    cluster.write_both("n1", "other", Kind::Value, "v").await;
-    let barrier = cluster.barrier(&["n1", "n2", "n4"], 8).await;
-    cluster.publish(&BACK.phase(9, Phase::ReadNew, barrier)).await;
-    cluster.write_both("n1", "another", Kind::Value, "v").await;
-    cluster.covered().await;
-    for id in ["n1", "n2", "n3"] {
-        eventually("it votes", async || vote_of(cluster.node(id), "k").await.is_some()).await;
-        assert_eq!(value_of(cluster.node(id), "k").await, Some(None), "it came back at {id}");
-    }
-}
-
-/// n4 replaces n3, and later n3 replaces n4.
-const THERE: Move =
-    Move { interval: "300ms", from: ("d", &[&[1, 2, 3]]), to: ("t", &[&[1, 2, 4]]) };
-const BACK: Move = Move { interval: "300ms", from: ("t", &[&[1, 2, 4]]), to: ("d", &[&[1, 2, 3]]) };
-
-/// A cluster whose configuration 6 removed n3. n3 still runs, but a step has closed its folder. `k`
-/// was deleted since.
-async fn left_and_closed() -> Cluster {
-    let mut cluster = Cluster::started(&THERE.start(), &OLD).await;
-    cluster.write_both("n1", "k", Kind::Value, "old").await;
-    cluster.covered().await;
-    cluster.join_at(THERE.phase(2, Phase::Join, vec![])).await;
-    cluster.publish(&THERE.phase(3, Phase::WriteBoth, vec![])).await;
-    let barrier = cluster.barrier(&["n1", "n2", "n3"], 3).await;
-    cluster.publish(&THERE.phase(4, Phase::ReadNew, barrier)).await;
-    cluster.publish(&THERE.phase(5, Phase::Leave, vec![])).await;
-    cluster.covered().await;
-    cluster.publish(&THERE.end(6)).await;
-    let folder = cluster.node("n3").replica.engine().incarnation();
-    cluster.write_both("n1", "k", Kind::Tombstone, "").await;
-    let mut round = 0;
-    eventually("a step closes n3's folder", async || {
-        round += 1;
-        for n in 0..16 {
-            let value = round.to_string();
-            cluster.write_both("n1", &format!("other{n}"), Kind::Value, &value).await;
-        }
-        sleep(A_WHILE).await;
-        let engine = cluster.node("n1").replica.engine();
-        let view = engine.view(partition_of("k")).expect("a view");
-        view.meta.coverage.get(&"n3".into()).is_some_and(|(known, _)| folder < *known)
-    })
-    .await;
-    cluster
-}
-
-/// Continues from [`Phase::Join`] with the next configurations. n3 must vote again and return no
-/// old value.
-async fn n3_votes_again(cluster: &Cluster, next: u64) {
-    cluster.publish(&BACK.phase(next, Phase::WriteBoth, vec![])).await;
-    cluster.write_both("n1", "back", Kind::Value, "v").await;
-    let barrier = cluster.barrier(&["n1", "n2", "n4"], next).await;
-    cluster.publish(&BACK.phase(next + 1, Phase::ReadNew, barrier)).await;
-    cluster.covered().await;
-    for (key, value) in [("k", None), ("back", Some("v"))] {
-        eventually("n3 votes", async || vote_of(cluster.node("n3"), key).await.is_some()).await;
-        let found = value_of(cluster.node("n3"), key).await.expect("an answer");
-        assert_eq!(found.as_deref(), value, "{key}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_node_that_comes_back_with_nothing_held_goes_on_without_a_restart() {
-    let cluster = left_and_closed().await;
-    let folder = cluster.node("n3").replica.engine().incarnation();
-    cluster.publish(&BACK.phase(7, Phase::Join, vec![])).await;
-    eventually("n3 goes on as another folder", async || {
-        folder < cluster.node("n3").replica.engine().incarnation()
-    })
-    .await;
-    n3_votes_again(&cluster, 8).await;
-}
-
-/// On a single thread, so that the node does nothing between the two configurations.
-#[tokio::test]
-#[ignore = "long"]
-async fn a_node_that_comes_back_and_missed_documents_ends_and_its_next_start_goes_on() {
-    let mut cluster = left_and_closed().await;
-    let config = &cluster.node("n3").config;
-    config.adopt(BACK.phase(7, Phase::Join, vec![])).expect("it may follow");
-    // The skipped configuration 8 could have removed n3 again.
-    config.adopt(BACK.phase(9, Phase::Join, vec![])).expect("it may follow");
-    let ended = timeout(Duration::from_secs(60), cluster.node("n3").replaced()).await;
-    ended.expect("it knows that a later folder was named");
-    cluster.crash("n3").await;
-    cluster.start("n3").await;
-    cluster.serves("n3").await;
-    n3_votes_again(&cluster, 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

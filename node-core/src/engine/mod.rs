@@ -193,6 +193,8 @@ pub struct Engine {
     is_crowded: AtomicBool,
     /// See [`Engine::came_back_empty_at`].
     came_back: Mutex<Option<Lsn>>,
+    /// See [`Engine::has_entries_from_before_absence`].
+    absent_at: Mutex<Lsn>,
 }
 
 /// Records that a node has in memory.
@@ -245,6 +247,7 @@ impl Engine {
             closed: AtomicBool::new(false),
             is_crowded: AtomicBool::new(false),
             came_back: Mutex::default(),
+            absent_at: Mutex::default(),
         };
         if let Some(micros) = engine.options.promise_ceiling_micros.checked_sub(1) {
             let forgotten = Version { micros, origin: u64::MAX };

@@ -48,9 +48,11 @@ impl Engine {
             if old.node(me).is_none() {
                 let is_empty = self.partitions().all(|p| self.may_leave(p).is_some());
                 *self.came_back.lock() = is_empty.then(|| self.applied_lsn());
+                *self.absent_at.lock() = self.applied_lsn();
             } else if old.epoch.number + 1 < new.epoch.number {
                 // A configuration in between may not have named this node.
                 *self.came_back.lock() = None;
+                *self.absent_at.lock() = self.applied_lsn();
             }
         }
         for p in self.partitions().filter(|p| new.has(*p)) {
@@ -66,6 +68,15 @@ impl Engine {
     #[must_use]
     pub fn came_back_empty_at(&self) -> Option<Lsn> {
         *self.came_back.lock()
+    }
+
+    /// True if the partition has entries from before the last time at which no configuration may have named this node.
+    /// That is its start, its return, or a configuration that it missed.
+    #[must_use]
+    pub fn has_entries_from_before_absence(&self, p: PartitionId) -> bool {
+        let absent_at = self.found_lsn().max(*self.absent_at.lock());
+        let inner = self.partition(p).lock();
+        inner.index.tail(Lsn(0)).next().is_some_and(|oldest| oldest.lsn <= absent_at)
     }
 
     /// True if this node must open a newer view before it votes.

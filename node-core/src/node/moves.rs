@@ -158,7 +158,8 @@ impl Node {
         opened.await.into_iter().all(|opened| opened)
     }
 
-    async fn enter(&self, p: PartitionId) -> bool {
+    /// Opens the newest step; `false` if this must be tried again.
+    pub(super) async fn enter(&self, p: PartitionId) -> bool {
         let engine = self.replica.engine();
         if let Err(error) = engine.enter(p).await {
             tracing::warn!(partition = p.0, "snapshot not readable yet: {error}");

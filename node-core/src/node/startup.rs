@@ -17,7 +17,7 @@ use tako_types::Lsn;
 use super::{Node, NodeError, folder};
 use crate::{
     membership::Gossiper,
-    recovery::{LostState, open_views, open_views_of, refill, settle_doubts},
+    recovery::{LostState, is_rolled_back, open_views, open_views_of, refill, settle_doubts},
 };
 
 /// Number of earlier folders that are remembered. Their entries leave the journal with the next
@@ -36,6 +36,14 @@ pub(super) struct FoundAtStart {
     pub(super) damaged: bool,
     /// True if the store did not answer, so the cluster id comes from the folder alone.
     pub(super) unsure: bool,
+}
+
+/// Lets coverage under the present incarnation still count after a change of it, up to `last`.
+pub(super) fn remember_incarnation(identity: &mut Identity, last: Lsn) {
+    identity.earlier.insert(identity.incarnation, last);
+    while EARLIER_MAX < identity.earlier.len() {
+        identity.earlier.pop_first();
+    }
 }
 
 impl Node {
@@ -110,6 +118,11 @@ impl Node {
             .get(engine.node())
             .copied()
             .filter(|known| *known > engine.incarnation());
+        // The views are new, and `comeback.rs` goes on from here if they show no more than a closed folder.
+        let is_only_closed = matches!(shown, Some(LostState::OldFolder { .. }))
+            && self.may_keep_its_journal()
+            && !partitions.iter().any(|p| is_rolled_back(&engine, *p));
+        let shown = shown.filter(|_| !is_only_closed);
         let shown = shown.or(later.map(|known| LostState::OldFolder { known }));
         let reason = found.lost.or_else(|| shown.as_ref().map(LostState::to_string));
         if let Some(reason) = reason {
@@ -250,7 +263,7 @@ impl Node {
                 .filter_map(|p| engine.view(p)?.meta.coverage.get(engine.node()).copied())
                 .map(|(incarnation, _)| incarnation);
             let newest = covered.chain(known).max().unwrap_or_default().max(next);
-            next.0 = engine.clock().now_micros().max(newest.0 + 1);
+            next = newest.successor(engine.clock().now_micros());
         }
         self.identity
             .change(|identity| {
@@ -262,10 +275,7 @@ impl Node {
                     identity.refilled.clear();
                     // Entries added since the opening are excluded, because a rolled-back folder
                     // may reuse covered LSNs.
-                    identity.earlier.insert(identity.incarnation, engine.found_lsn());
-                    while EARLIER_MAX < identity.earlier.len() {
-                        identity.earlier.pop_first();
-                    }
+                    remember_incarnation(identity, engine.found_lsn());
                 }
                 identity.incarnation = next;
             })

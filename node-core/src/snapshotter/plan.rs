@@ -133,8 +133,7 @@ pub(super) fn close_gone(
         }
     }
     for (_, at) in coverage.iter_mut().filter(|(node, _)| !is_there(node)) {
-        // Incarnations are microseconds, so a new folder has a higher one, even after several such
-        // steps.
+        // A new folder is far above this, even after many such steps (`Incarnation::is_closed_by`).
         *at = (Incarnation(at.0.0.saturating_add(1)), Lsn(0));
     }
 }

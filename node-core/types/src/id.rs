@@ -86,6 +86,24 @@ number_id! {
     /// not high enough.
     Incarnation(u64)
 }
+
+impl Incarnation {
+    /// The numbers just above a directory's own are left to the steps that close it. Each such step adds 1.
+    const CLOSING_SPAN: u64 = 1_000_000;
+
+    /// The number of a directory that follows this one, and all steps that have closed it.
+    #[must_use]
+    pub fn successor(self, now_micros: u64) -> Self {
+        Self(now_micros.max(self.0.saturating_add(Self::CLOSING_SPAN)))
+    }
+
+    /// True if this coverage says that steps have closed this directory, and not that a later one exists.
+    #[must_use]
+    pub fn is_closed_by(self, (named, covered): (Self, Lsn)) -> bool {
+        covered == Lsn(0) && self < named && named < self.successor(0)
+    }
+}
+
 number_id! {
     /// Number of a step of a partition's snapshot; 0 means "no step yet".
     StepNumber(u64)
