@@ -8,7 +8,10 @@ use std::{
 use crate::common::{Cluster, eventually, get, one_bucket, put, text, write};
 use tako_flatbuf::NodeState;
 use tako_journal::{FsDisk, Identity, fault::FaultDisk};
-use tako_node_core::replication::{Read, Write};
+use tako_node_core::{
+    membership::Gossiper,
+    replication::{Read, RequestError, Write},
+};
 use tako_snapshot::fault::{Match, When};
 use tako_types::PartitionId;
 
@@ -274,19 +277,38 @@ async fn a_clock_a_day_ahead_issues_no_versions_and_the_others_go_on() {
     let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
     let clock = cluster.clock("n1");
     put(cluster.serving("n1"), "k", "1").await.expect("written");
+    Gossiper::new(cluster.node("n1").serving.clone()).round().await;
     clock.skew(86_400_000_000);
-    eventually("its clock is found out", async || {
-        put(cluster.serving("n1"), "probe", "x").await.is_err()
-    })
-    .await;
+    let refused = put(cluster.serving("n1"), "k", "from the future").await;
+    assert!(matches!(refused, Err(RequestError::Clock { .. })), "{refused:?}");
     put(cluster.serving("n2"), "k", "2").await.expect("the others serve");
     assert_eq!(get(cluster.serving("n1"), "k").await.expect("read").as_deref(), Some("2"));
     clock.skew(0);
     eventually("it serves again", async || put(cluster.serving("n1"), "k", "3").await.is_ok())
         .await;
-    // The value that it wrote before the others noticed can still be overwritten.
-    put(cluster.serving("n2"), "probe", "mended").await.expect("written above it");
-    assert_eq!(get(cluster.serving("n3"), "probe").await.expect("read").as_deref(), Some("mended"));
+    let written = put(cluster.serving("n1"), "new", "v").await.expect("written");
+    cluster.serving("n2").clock().check(written.version).expect("it is of the present");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_was_ahead_at_the_start_and_is_set_right_issues_versions_of_the_present() {
+    let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
+    let clock = cluster.clock("n1");
+    cluster.crash("n1").await;
+    clock.skew(86_400_000_000);
+    cluster.start("n1").await;
+    eventually("its clock is found out", async || cluster.serving("n1").check_clock().is_err())
+        .await;
+    clock.skew(0);
+    for name in ["before a restart", "after it"] {
+        eventually("its clock is right", async || cluster.serving("n1").check_clock().is_ok())
+            .await;
+        eventually("it writes", async || put(cluster.serving("n1"), name, "v").await.is_ok()).await;
+        let written = put(cluster.serving("n1"), name, "v").await.expect("written");
+        cluster.serving("n2").clock().check(written.version).expect(name);
+        cluster.crash("n1").await;
+        cluster.start("n1").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -24,6 +24,7 @@ impl Gateway {
         deleted: &mut u64,
     ) -> Result<(), RequestError> {
         let (serving, deadline) = (&self.serving, self.deadline());
+        serving.check_clock()?;
         let begun_micros = serving.clock().next().micros;
         let mut lister = serving.list(List { namespace: NAMESPACE_VALUES, prefix, after: None });
         loop {

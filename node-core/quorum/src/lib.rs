@@ -7,6 +7,7 @@
 //! This crate stores no records, so it needs neither the journal nor the object store. Calls: tako-flatbuf,
 //! tako-ring, tako-disk. Called by: tako-node-core, tako-client.
 
+mod cluster_time;
 pub mod configuration;
 pub mod local;
 pub mod membership;

@@ -186,7 +186,7 @@ impl Snapshotter {
             replica_client,
             snapshots: engine.snapshots().clone(),
             size: StepSize::within(engine.budget().bytes()),
-            log: log::Log::new(engine.node(), engine.clock().next()),
+            log: log::Log::new(engine.node(), engine.clock().peek()),
             engine,
             slots: Mutex::new(HashMap::new()),
             at_once: Semaphore::new(AT_ONCE),

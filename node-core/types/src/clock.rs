@@ -61,7 +61,19 @@ impl HybridClock {
     /// Issues the next version, which is above all that this function issued before.
     #[must_use]
     pub fn next(&self) -> Version {
-        let now = self.clock.now_micros();
+        self.next_at(self.clock.now_micros())
+    }
+
+    /// A version of the present time that is not issued. A wrong clock then has no effect on later versions.
+    #[must_use]
+    pub fn peek(&self) -> Version {
+        let micros = self.now_micros().max(self.last_micros().saturating_add(1));
+        Version { micros, origin: self.origin }
+    }
+
+    /// Like [`Self::next`], at the time `now`, in microseconds since the Unix epoch.
+    #[must_use]
+    pub fn next_at(&self, now: u64) -> Version {
         let previous = self
             .last_micros
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |last| {

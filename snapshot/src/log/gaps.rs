@@ -23,7 +23,7 @@ const TALLIES_FORMAT: u8 = 1;
 /// Hexadecimal digits of a version's origin.
 const ORIGIN_DIGITS: usize = 16;
 
-/// The name of a process's folder in the log. `unique` is a version that this process issued at its start.
+/// The name of a process's folder in the log. `unique` is a version of this process from its start.
 #[must_use]
 pub fn writer_name(node: &NodeId, unique: Version) -> String {
     format!("{node}.{:x}{:016x}{WRITER_SUFFIX}", unique.micros, unique.origin)

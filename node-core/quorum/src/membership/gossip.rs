@@ -70,7 +70,8 @@ impl Gossiper {
             let news = Some((own.state, own.disk_fault.is_some(), own.store_fault.is_some()));
             let calls_all =
                 std::mem::replace(&mut told, news) != news || own.state != NodeState::Serving;
-            self.exchange_all(round, calls_all).await;
+            // If all clocks have jumped together, only new answers show that this one is right.
+            self.exchange_all(round, calls_all || self.serving.check_clock().is_err()).await;
             let client = &self.replica_client;
             client.membership.measure_lags(&client.config.current(), &own, own_at);
         }
@@ -103,8 +104,11 @@ impl Gossiper {
             })
             .await;
         self.tell_who_is_silent();
-        if let Some(offset) = self.replica_client.membership.clock_offset_micros() {
-            self.serving.set_clock_offset(offset);
+        let time = &self.serving.cluster_time;
+        if current.node_ids().all(|node| client.is_local(node)) {
+            time.forget();
+        } else {
+            time.compare(self.serving.clock().now_micros(), client.membership.clocks_micros());
         }
     }
 

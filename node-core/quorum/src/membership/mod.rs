@@ -61,6 +61,8 @@ pub struct PeerStatus {
     reader: Reader,
     /// When it last answered gossip of this process.
     gossiped: Option<Instant>,
+    /// Its clock in that answer. Its own calls may have waited for long, so their times are not used.
+    answered_micros: u64,
     /// Time for which gossip skips it after that; zero if each round calls it.
     rest: Duration,
     /// When it last answered a call that a client waited for.
@@ -166,6 +168,8 @@ impl Membership {
         let now = Instant::now();
         let reached = offset_micros.map(|_| now).or(old.and_then(|peer| peer.reached));
         let gossiped = offset_micros.map(|_| now).or(old.and_then(|peer| peer.gossiped));
+        let answered = offset_micros.map(|_| state.clock_micros);
+        let answered_micros = answered.or(old.map(|peer| peer.answered_micros)).unwrap_or_default();
         let (rest, used) = old.map(|peer| (peer.rest, peer.used)).unwrap_or_default();
         let is_doubted = offset_micros.is_none() && old.is_some_and(|peer| peer.is_doubted);
         let running = old.filter(|peer| peer.is_lately(peer.heard) && peer.state == state.state);
@@ -188,6 +192,7 @@ impl Membership {
                 hearing,
                 reader,
                 gossiped,
+                answered_micros,
                 rest,
                 used,
                 is_doubted,
@@ -355,22 +360,15 @@ impl Membership {
         self.with(node, |peer| peer.is_lately(peer.heard).then_some(peer.clock_micros))?
     }
 
-    /// Median offset of the nodes' clocks from this process's clock, in microseconds. This clock
-    /// counts too, with 0. Of two middle offsets the smaller one counts. `None` without peers.
-    pub fn clock_offset_micros(&self) -> Option<i64> {
+    /// What the clocks of the nodes that were heard lately show now, judged by their last answers.
+    pub(crate) fn clocks_micros(&self) -> Vec<u64> {
         let peers = self.peers.lock();
-        let mut offsets: Vec<i64> = peers
-            .values()
-            .filter(|peer| peer.is_lately(peer.heard) && peer.incarnation.0 > 0)
-            .map(|peer| peer.clock_offset_micros)
-            .collect();
-        if offsets.is_empty() {
-            return None;
-        }
-        offsets.push(0);
-        offsets.sort_unstable();
-        let middle = &offsets[(offsets.len() - 1) / 2..=offsets.len() / 2];
-        middle.iter().copied().min_by_key(|offset| offset.unsigned_abs())
+        let nodes = peers.values().filter(|it| it.is_lately(it.heard) && it.incarnation.0 > 0);
+        let clock = |peer: &PeerStatus| {
+            let since = u64::try_from(peer.gossiped?.elapsed().as_micros()).ok()?;
+            Some(peer.answered_micros.saturating_add(since))
+        };
+        nodes.filter_map(clock).collect()
     }
 }
 

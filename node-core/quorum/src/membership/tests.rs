@@ -60,17 +60,14 @@ async fn a_known_incarnation_never_goes_back() {
     assert_eq!(membership.incarnation(&NodeId::new("n1")), Some(Incarnation(5)));
 }
 
-#[tokio::test]
-async fn one_peer_with_a_wrong_clock_does_not_move_the_median() {
+#[tokio::test(start_paused = true)]
+async fn the_clock_of_a_node_runs_on_from_its_last_answer() {
     let membership = Membership::default();
-    let day = 86_400_000_000;
-    membership.on_gossip(gossip("n1", 1), Some(day));
-    assert_eq!(membership.clock_offset_micros(), Some(0));
-    membership.on_gossip(gossip("n2", 1), Some(10));
-    assert_eq!(membership.clock_offset_micros(), Some(10));
-    // All others agree, so this process's clock is wrong.
-    membership.on_gossip(gossip("n2", 1), Some(day));
-    assert_eq!(membership.clock_offset_micros(), Some(day));
+    membership.on_gossip(GossipState { clock_micros: 70, ..gossip("n1", 1) }, Some(0));
+    membership.on_gossip(GossipState { clock_micros: 5, ..gossip("n1", 1) }, None);
+    membership.on_gossip(gossip("n2", 1), None);
+    tokio::time::advance(Duration::from_secs(1)).await;
+    assert_eq!(membership.clocks_micros(), [1_000_070]);
 }
 
 #[tokio::test]

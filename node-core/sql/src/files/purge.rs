@@ -60,7 +60,7 @@ impl BucketFiles<'_> {
             ))
         })?;
         let of_file =
-            || had_file.then(|| Changed { version: self.client.clock().next(), micros: 0 });
+            || had_file.then(|| Changed { version: self.client.clock().peek(), micros: 0 });
         changed.or_else(of_file).ok_or(SegmentError::NotFound)
     }
 }

@@ -1,0 +1,118 @@
+//! Judges this process's clock by those of the nodes.
+//!
+//! Invariant: a clock that jumps ahead is found out by its next reading, not by the next gossip. For that, the steady
+//! clock carries on the time on which the nodes last agreed.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use tako_types::limits::CLOCK_DRIFT_MAX;
+use tokio::time::Instant;
+
+/// A clock that is further off issues no versions. Two clocks then differ by at most the permitted drift.
+const OFFSET_MAX: Duration = Duration::from_secs(CLOCK_DRIFT_MAX.as_secs() / 2);
+
+/// The time of the cluster. All times are microseconds since the Unix epoch.
+#[derive(Debug)]
+pub(crate) struct ClusterTime {
+    start: Instant,
+    /// The cluster's time at `start`; 0 if no other clock can tell it.
+    at_start_micros: AtomicU64,
+    /// The distance of this process's clock from it, at the last comparison.
+    offset_micros: AtomicU64,
+}
+
+impl ClusterTime {
+    pub(crate) fn new() -> Self {
+        Self { start: Instant::now(), at_start_micros: 0.into(), offset_micros: 0.into() }
+    }
+
+    /// Takes the median of the nodes' clocks and of the time so far. Of two middle ones, that nearer to `own` counts.
+    pub(crate) fn compare(&self, own: u64, mut clocks: Vec<u64>) {
+        clocks.push(self.now().unwrap_or(own));
+        clocks.sort_unstable();
+        let middle = &clocks[(clocks.len() - 1) / 2..=clocks.len() / 2];
+        self.set(own, middle.iter().copied().min_by_key(|it| it.abs_diff(own)).unwrap_or(own));
+    }
+
+    /// Notes that the cluster's time is `agreed`, while this process's clock shows `own`.
+    pub(crate) fn set(&self, own: u64, agreed: u64) {
+        self.at_start_micros.store(agreed.saturating_sub(self.elapsed_micros()), Ordering::Relaxed);
+        self.offset_micros.store(own.abs_diff(agreed), Ordering::Relaxed);
+    }
+
+    /// Trusts this process's clock, because the cluster has no other.
+    pub(crate) fn forget(&self) {
+        self.set(0, 0);
+    }
+
+    /// How far the clock that shows `own` is off, if that is too far.
+    pub(crate) fn fault(&self, own: u64) -> Option<Duration> {
+        let ahead = self.now().map_or(0, |now| own.saturating_sub(now));
+        let offset = Duration::from_micros(ahead.max(self.offset_micros.load(Ordering::Relaxed)));
+        (OFFSET_MAX < offset).then_some(offset)
+    }
+
+    /// `own`, or the cluster's time if `own` is too far ahead of it.
+    pub(crate) fn limit(&self, own: u64) -> u64 {
+        let is_far_behind =
+            |now: &u64| OFFSET_MAX < Duration::from_micros(own.saturating_sub(*now));
+        self.now().filter(is_far_behind).unwrap_or(own)
+    }
+
+    fn now(&self) -> Option<u64> {
+        let at_start = self.at_start_micros.load(Ordering::Relaxed);
+        (0 < at_start).then(|| at_start.saturating_add(self.elapsed_micros()))
+    }
+
+    fn elapsed_micros(&self) -> u64 {
+        u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400_000_000;
+    const NOW: u64 = 20_000 * DAY;
+    const OFF: Option<Duration> = Some(Duration::from_micros(DAY));
+
+    #[tokio::test(start_paused = true)]
+    async fn one_node_with_a_wrong_clock_does_not_move_the_median() {
+        let time = ClusterTime::new();
+        time.compare(NOW, vec![NOW + DAY]);
+        assert_eq!(time.fault(NOW), None);
+        time.compare(NOW, vec![NOW + DAY, NOW + 10]);
+        assert_eq!(time.fault(NOW), None);
+        // All others agree, so this process's clock is wrong.
+        time.compare(NOW, vec![NOW + DAY, NOW + DAY]);
+        assert_eq!(time.fault(NOW), OFF);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_ahead_shows_at_once_and_also_with_one_other_clock_or_none() {
+        let time = ClusterTime::new();
+        time.compare(NOW, vec![NOW, NOW]);
+        tokio::time::advance(Duration::from_micros(DAY)).await;
+        let (right, wrong) = (NOW + DAY, NOW + 2 * DAY);
+        assert_eq!((time.fault(right), time.limit(right + 5)), (None, right + 5));
+        assert_eq!((time.fault(wrong), time.limit(wrong)), (OFF, right));
+        for others in [vec![right, right], vec![right], Vec::new()] {
+            time.compare(wrong, others);
+            assert_eq!(time.fault(wrong), OFF);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_counts_if_the_other_clocks_share_it_or_the_cluster_has_none() {
+        let time = ClusterTime::new();
+        time.compare(NOW, vec![NOW]);
+        time.compare(NOW + DAY, vec![NOW + DAY]);
+        assert_eq!(time.fault(NOW + DAY), None);
+        time.forget();
+        assert_eq!((time.fault(NOW + 2 * DAY), time.limit(NOW + 2 * DAY)), (None, NOW + 2 * DAY));
+    }
+}
