@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Cluster, eventually, get, one_bucket, put, text, write};
+use crate::common::{Cluster, eventually, get, key, logged, one_bucket, put, text, write};
 use tako_flatbuf::NodeState;
 use tako_journal::{FsDisk, Identity, fault::FaultDisk};
 use tako_node_core::{
@@ -13,7 +13,7 @@ use tako_node_core::{
     replication::{Read, RequestError, Write},
 };
 use tako_snapshot::fault::{Match, When};
-use tako_types::PartitionId;
+use tako_types::{PartitionId, Version};
 
 const THREE: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -66,7 +66,7 @@ async fn nobody_takes_over_a_step_that_only_takes_long() {
     cluster.faults.slow(Some(Duration::from_millis(400)));
     // All keys are in one partition, so that two nodes have no other work.
     let names = (0..).map(|n| format!("k{n}"));
-    let names = names.filter(|name| crate::common::key(name).partition(2) == PartitionId(0));
+    let names = names.filter(|name| key(name).partition(2) == PartitionId(0));
     for name in names.take(8) {
         put(cluster.serving("n1"), &name, "v").await.expect("written");
     }
@@ -88,7 +88,7 @@ async fn a_step_that_fails_at_any_store_call_loses_nothing() {
         expected.push(name);
         let when = if n % 2 == 0 { When::Before } else { When::After };
         cluster.faults.fail_nth(Match::any(), n, when);
-        let p = crate::common::key(&format!("k{n}")).partition(2);
+        let p = key(&format!("k{n}")).partition(2);
         let _ = cluster.node("n1").snapshotter.step_here(p).await;
         cluster.faults.clear();
         if n % 5 == 4 {
@@ -291,6 +291,29 @@ async fn a_clock_a_day_ahead_issues_no_versions_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_clock_is_ahead_dates_no_step_by_it_and_runs_no_conditional_writes() {
+    let mut cluster = Cluster::started(&logged::config(1, ""), &THREE).await;
+    let wrong = cluster.in_line()[0];
+    Gossiper::new(cluster.node(wrong).serving.clone()).round().await;
+    cluster.clock(wrong).skew(3_600_000_000);
+    let right = cluster.serving(cluster.in_line()[1]);
+    put(right, "k", "v").await.expect("written");
+    cluster.node(wrong).snapshotter.step_here(PartitionId(0)).await.expect("a step");
+    let view = cluster.node(wrong).replica.engine().view(PartitionId(0)).expect("a view");
+    let micros = view.meta.log.as_ref().expect("the step has a date").micros;
+    right.clock().check(Version { micros, origin: 0 }).expect("it is of the present");
+
+    let mut keys = (0..).map(|n| key(&format!("k{n}")));
+    let its_key = keys.find(|key| right.usual_changer_of(key) == Some(wrong.into())).expect("one");
+    for id in THREE {
+        eventually("another node runs the key's conditional writes", async || {
+            cluster.serving(id).changers_of(&its_key).last() == Some(&wrong.into())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_was_ahead_at_the_start_and_is_set_right_issues_versions_of_the_present() {
     let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
     let clock = cluster.clock("n1");
@@ -315,7 +338,7 @@ async fn a_clock_that_was_ahead_at_the_start_and_is_set_right_issues_versions_of
 async fn a_clock_days_ahead_purges_no_value_that_has_not_expired() {
     // Steps run only on request.
     let mut cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
-    let p = crate::common::key("k").partition(2);
+    let p = key("k").partition(2);
     let mut expiring = crate::common::write("k", "kept");
     (expiring.expires_at_micros, expiring.w) =
         (cluster.serving("n2").clock().now_micros() + 3_600_000_000, Some(3));
@@ -370,10 +393,10 @@ async fn a_read_that_finds_replicas_differing_writes_the_newest_back_first() {
     cluster.network.drop_connections("n1");
     cluster.network.heal_all();
     cluster.serves("n1").await;
-    let p = crate::common::key("k").partition(2);
+    let p = key("k").partition(2);
     let holds = |id: &str| cluster.node(id).replica.engine().partition_status(p).uncovered;
     assert_eq!(THREE.map(holds), [1, 0, 0]);
-    let all = Read { key: crate::common::key("k"), r: Some(3) };
+    let all = Read { key: key("k"), r: Some(3) };
     // The first read may fail, because it finds a broken connection.
     eventually("n2 reads what n1 holds", async || {
         let seen = cluster.serving("n2").get(&all, Duration::from_secs(5)).await;

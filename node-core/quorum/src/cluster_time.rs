@@ -1,14 +1,17 @@
-//! Judges this process's clock by those of the nodes.
+//! Judges this process's clock by those of the nodes, and replaces it while it is far ahead.
 //!
 //! Invariant: a clock that jumps ahead is found out by its next reading, not by the next gossip. For that, the steady
 //! clock carries on the time on which the nodes last agreed.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
-use tako_types::limits::CLOCK_DRIFT_MAX;
+use tako_types::{Clock, limits::CLOCK_DRIFT_MAX};
 use tokio::time::Instant;
 
 /// A clock that is further off issues no versions. Two clocks then differ by at most the permitted drift.
@@ -24,11 +27,13 @@ pub(crate) struct ClusterTime {
     offset_micros: AtomicU64,
 }
 
-impl ClusterTime {
-    pub(crate) fn new() -> Self {
+impl Default for ClusterTime {
+    fn default() -> Self {
         Self { start: Instant::now(), at_start_micros: 0.into(), offset_micros: 0.into() }
     }
+}
 
+impl ClusterTime {
     /// Takes the median of the nodes' clocks and of the time so far. Of two middle ones, that nearer to `own` counts.
     pub(crate) fn compare(&self, own: u64, mut clocks: Vec<u64>) {
         clocks.push(self.now().unwrap_or(own));
@@ -55,8 +60,13 @@ impl ClusterTime {
         (OFFSET_MAX < offset).then_some(offset)
     }
 
+    /// True if another node's clock, which shows `other`, is too far off.
+    pub(crate) fn is_far_from(&self, other: u64) -> bool {
+        self.now().is_some_and(|now| OFFSET_MAX < Duration::from_micros(now.abs_diff(other)))
+    }
+
     /// `own`, or the cluster's time if `own` is too far ahead of it.
-    pub(crate) fn limit(&self, own: u64) -> u64 {
+    fn limit(&self, own: u64) -> u64 {
         let is_far_behind =
             |now: &u64| OFFSET_MAX < Duration::from_micros(own.saturating_sub(*now));
         self.now().filter(is_far_behind).unwrap_or(own)
@@ -72,6 +82,24 @@ impl ClusterTime {
     }
 }
 
+/// The machine's clock, or the cluster's time while the machine's is far ahead. A date from the future would stay in
+/// snapshots and histories after the clock is set right, because their times never go back.
+#[derive(Debug)]
+pub(crate) struct CheckedClock {
+    pub(crate) machine: Arc<dyn Clock>,
+    pub(crate) cluster: Arc<ClusterTime>,
+}
+
+impl Clock for CheckedClock {
+    fn now_micros(&self) -> u64 {
+        self.cluster.limit(self.machine.now_micros())
+    }
+
+    fn machine_micros(&self) -> u64 {
+        self.machine.now_micros()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,7 +110,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_node_with_a_wrong_clock_does_not_move_the_median() {
-        let time = ClusterTime::new();
+        let time = ClusterTime::default();
         time.compare(NOW, vec![NOW + DAY]);
         assert_eq!(time.fault(NOW), None);
         time.compare(NOW, vec![NOW + DAY, NOW + 10]);
@@ -94,7 +122,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_jump_ahead_shows_at_once_and_also_with_one_other_clock_or_none() {
-        let time = ClusterTime::new();
+        let time = ClusterTime::default();
         time.compare(NOW, vec![NOW, NOW]);
         tokio::time::advance(Duration::from_micros(DAY)).await;
         let (right, wrong) = (NOW + DAY, NOW + 2 * DAY);
@@ -108,7 +136,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_jump_counts_if_the_other_clocks_share_it_or_the_cluster_has_none() {
-        let time = ClusterTime::new();
+        let time = ClusterTime::default();
         time.compare(NOW, vec![NOW]);
         time.compare(NOW + DAY, vec![NOW + DAY]);
         assert_eq!(time.fault(NOW + DAY), None);

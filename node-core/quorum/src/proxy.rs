@@ -119,13 +119,13 @@ impl Proxy {
             let _ = config.adopt(fresh);
         }
         let origin = origin_of(&options.id, options.clock.now_micros(), options.seed);
-        let clock = HybridClock::new(options.clock, origin, 0);
+        let membership = Arc::new(Membership::default());
+        let clock = HybridClock::new(membership.checked_clock(options.clock), origin, 0);
         let peers = Arc::new(Peers::new(options.network, PeerOptions::new(options.id.clone())));
         // A file means the nodes that it names, also after their data were restored as another cluster.
         let is_named = config.current().cluster.is_some()
             && matches!(options.source, ConfigSource::Coordinators(_));
         let is_settled = is_named || learn_cluster(&peers, &config).await;
-        let membership = Arc::new(Membership::default());
         let serving = QuorumClient::new(
             ReplicaClient::new(options.id, config.clone(), membership, peers.clone()),
             clock,

@@ -10,7 +10,7 @@ use tako_flatbuf::merge_encoded;
 use tako_journal::{Identity, JournalOptions, Recovered};
 use tako_quorum::replication::origin_of;
 use tako_snapshot::{SnapshotOptions, Snapshots};
-use tako_types::{HybridClock, Lsn};
+use tako_types::{Clock, HybridClock, Lsn};
 
 use super::{
     JOURNAL_QUEUE_BYTES, NodeError, NodeOptions, configure::Configured, folder::Folder,
@@ -55,8 +55,9 @@ pub(super) async fn open(
     }
     let origin = origin_of(&options.id, options.clock.now_micros(), options.seed);
     let floor_micros = versions_floor_micros(&held, now_micros);
-    let clock = HybridClock::new(options.clock.clone(), origin, floor_micros);
-    let (engine, recovered) = open_engine(options, folder, configured, &held, &clock).await?;
+    let wall = membership.checked_clock(options.clock.clone());
+    let clock = HybridClock::new(wall.clone(), origin, floor_micros);
+    let (engine, recovered) = open_engine(options, folder, configured, &held, wall, &clock).await?;
     if recovered.created && (held.recovered || !held.refilled.is_empty()) {
         folder.end_waking()?;
         found.lost = Some("the journal's files are gone".to_owned());
@@ -99,6 +100,7 @@ async fn open_engine(
     folder: &Folder,
     configured: &Configured,
     held: &Identity,
+    wall: Arc<dyn Clock>,
     clock: &HybridClock,
 ) -> Result<(Arc<Engine>, Recovered), NodeError> {
     let current = configured.config.current();
@@ -119,7 +121,7 @@ async fn open_engine(
             budget: Budget::new(usize::try_from(budgets.work).unwrap_or(usize::MAX)),
             ..SnapshotOptions::default()
         },
-        options.clock.clone(),
+        wall,
         merge_encoded,
     )
     .await?;

@@ -54,7 +54,7 @@ impl Replica {
         let current = self.config.current();
         let me = self.engine.node();
         // The clock is read first, because others conclude from `covered` that no write from before this time waits.
-        let clock_micros = self.engine.clock().now_micros();
+        let clock_micros = self.engine.clock().machine_micros();
         let partitions = self
             .held()
             .into_iter()

@@ -97,7 +97,8 @@ impl Replica {
         PutOptions { repair, until_micros, known }: PutOptions,
     ) -> Result<PutOutcome, RpcError> {
         let _admitted = self.admit(p, epoch)?;
-        if until_micros != 0 && until_micros < self.engine.clock().now_micros() {
+        // By the machine's clock, because the cluster's time lags for a moment after this machine was suspended.
+        if until_micros != 0 && until_micros < self.engine.clock().machine_micros() {
             // A tombstone above this write may be purged by now.
             let text = "the write came too late, or the clocks are far apart";
             return Err(RpcError::new(ErrorKind::Unavailable, text));

@@ -17,6 +17,11 @@ use crate::{Version, limits::CLOCK_DRIFT_MAX, version::mixed};
 pub trait Clock: Send + Sync + std::fmt::Debug {
     /// Microseconds since the Unix epoch; may jump in either direction.
     fn now_micros(&self) -> u64;
+
+    /// What the machine's clock shows. It differs only for a clock that corrects the machine's.
+    fn machine_micros(&self) -> u64 {
+        self.now_micros()
+    }
 }
 
 /// The machine's clock.
@@ -61,19 +66,7 @@ impl HybridClock {
     /// Issues the next version, which is above all that this function issued before.
     #[must_use]
     pub fn next(&self) -> Version {
-        self.next_at(self.clock.now_micros())
-    }
-
-    /// A version of the present time that is not issued. A wrong clock then has no effect on later versions.
-    #[must_use]
-    pub fn peek(&self) -> Version {
-        let micros = self.now_micros().max(self.last_micros().saturating_add(1));
-        Version { micros, origin: self.origin }
-    }
-
-    /// Like [`Self::next`], at the time `now`, in microseconds since the Unix epoch.
-    #[must_use]
-    pub fn next_at(&self, now: u64) -> Version {
+        let now = self.clock.now_micros();
         let previous = self
             .last_micros
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |last| {
@@ -81,6 +74,13 @@ impl HybridClock {
             })
             .unwrap_or_else(|last| last);
         Version { micros: now.max(previous.saturating_add(1)), origin: self.origin }
+    }
+
+    /// A version of the present time that is not issued. A wrong clock then has no effect on later versions.
+    #[must_use]
+    pub fn peek(&self) -> Version {
+        let micros = self.now_micros().max(self.last_micros().saturating_add(1));
+        Version { micros, origin: self.origin }
     }
 
     /// Issues a new version just above `other`, which is ahead of this clock.
@@ -108,6 +108,12 @@ impl HybridClock {
     #[must_use]
     pub fn now_micros(&self) -> u64 {
         self.clock.now_micros()
+    }
+
+    /// See [`Clock::machine_micros`].
+    #[must_use]
+    pub fn machine_micros(&self) -> u64 {
+        self.clock.machine_micros()
     }
 
     /// The highest time that [`Self::next`] has issued, in microseconds.

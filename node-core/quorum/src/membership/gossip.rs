@@ -101,14 +101,23 @@ impl Gossiper {
                     sleep_until(begun + turn_of(rank, count)).await;
                 }
                 self.exchange(&node, round).await;
+                // A silent node must not delay finding out a clock that is wrong from the start.
+                if round == 0 {
+                    self.compare_clocks();
+                }
             })
             .await;
         self.tell_who_is_silent();
-        let time = &self.serving.cluster_time;
-        if current.node_ids().all(|node| client.is_local(node)) {
+        self.compare_clocks();
+    }
+
+    fn compare_clocks(&self) {
+        let client = &self.replica_client;
+        let time = &client.membership.time;
+        if client.config.current().node_ids().all(|node| client.is_local(node)) {
             time.forget();
         } else {
-            time.compare(self.serving.clock().now_micros(), client.membership.clocks_micros());
+            time.compare(self.serving.clock().machine_micros(), client.membership.clocks_micros());
         }
     }
 
@@ -140,7 +149,7 @@ impl Gossiper {
 
     async fn exchange(&self, node: &NodeId, round: u64) {
         let clock = self.serving.clock();
-        let (sent, sent_at) = (clock.now_micros(), Instant::now());
+        let (sent, sent_at) = (clock.machine_micros(), Instant::now());
         let request = Request::Gossip(self.state_for(node));
         let state = match self.replica_client.call(node, DEADLINE, request).await {
             Ok(Response::Gossip(state)) => state,
@@ -193,7 +202,7 @@ impl Gossiper {
             node: self.replica_client.me.clone(),
             incarnation: Incarnation(0),
             state: NodeState::Serving,
-            clock_micros: self.serving.clock().now_micros(),
+            clock_micros: self.serving.clock().machine_micros(),
             epoch: self.replica_client.config.epoch(),
             load: 0,
             known: Vec::new(),

@@ -23,9 +23,11 @@ use lists::Known;
 pub use lists::{Hearing, Reader};
 use parking_lot::Mutex;
 use tako_flatbuf::{GossipState, NodeState, PartitionGossip, Safety};
-use tako_types::{Epoch, Incarnation, Latency, NodeId, PartitionId, StepNumber};
+use tako_types::{Clock, Epoch, Incarnation, Latency, NodeId, PartitionId, StepNumber};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::cluster_time::{CheckedClock, ClusterTime};
 
 /// A peer not heard from for this long, besides its rest, is not live.
 const SILENT_AFTER: Duration = Duration::from_secs(4);
@@ -93,6 +95,12 @@ impl PeerStatus {
         at.elapsed() < SILENT_AFTER + self.rest
     }
 
+    /// What its clock shows now, judged by its last answer.
+    fn clock_now_micros(&self) -> Option<u64> {
+        let since = u64::try_from(self.gossiped?.elapsed().as_micros()).ok()?;
+        Some(self.answered_micros.saturating_add(since))
+    }
+
     /// True if it was heard of lately, and few calls to it have failed in a row.
     pub fn is_live(&self) -> bool {
         self.failures < FAILURES_SUSPECT && self.is_lately(self.heard)
@@ -136,9 +144,15 @@ pub struct Membership {
     /// Proxies that reported lately: the address where clients reach them, and the time of the report.
     proxies: Mutex<BTreeMap<NodeId, (String, Instant)>>,
     lags: Mutex<lag::Lags>,
+    pub(crate) time: Arc<ClusterTime>,
 }
 
 impl Membership {
+    /// The clock for a process with this membership: the machine's, unless that is far ahead of the nodes'.
+    pub fn checked_clock(&self, machine: Arc<dyn Clock>) -> Arc<dyn Clock> {
+        Arc::new(CheckedClock { machine, cluster: self.time.clone() })
+    }
+
     /// Stores the state that a node reported. `offset_micros` is its clock's offset, which is measured if the
     /// state is the answer to a call of this process.
     pub fn on_gossip(&self, state: GossipState, offset_micros: Option<i64>) {
@@ -360,15 +374,16 @@ impl Membership {
         self.with(node, |peer| peer.is_lately(peer.heard).then_some(peer.clock_micros))?
     }
 
-    /// What the clocks of the nodes that were heard lately show now, judged by their last answers.
+    /// What the clocks of the nodes that were heard lately show now.
     pub(crate) fn clocks_micros(&self) -> Vec<u64> {
         let peers = self.peers.lock();
         let nodes = peers.values().filter(|it| it.is_lately(it.heard) && it.incarnation.0 > 0);
-        let clock = |peer: &PeerStatus| {
-            let since = u64::try_from(peer.gossiped?.elapsed().as_micros()).ok()?;
-            Some(peer.answered_micros.saturating_add(since))
-        };
-        nodes.filter_map(clock).collect()
+        nodes.filter_map(PeerStatus::clock_now_micros).collect()
+    }
+
+    /// True if the node refuses writes, because its clock is far off.
+    pub(crate) fn has_wrong_clock(&self, peer: &PeerStatus) -> bool {
+        peer.clock_now_micros().is_some_and(|micros| self.time.is_far_from(micros))
     }
 }
 

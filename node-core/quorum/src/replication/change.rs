@@ -250,14 +250,18 @@ impl QuorumClient {
     }
 
     /// Replicas to ask for a conditional write of the key, in this order. The order is the same in
-    /// all processes, but replicas that do not serve, as far as this process knows, come last.
+    /// all processes, but replicas that do not serve or have a wrong clock, as far as this process knows, come last.
     fn changers(&self, key: &StoredKey, replicas: &[NodeId]) -> Vec<NodeId> {
         let mut order = replicas.to_vec();
         order.rotate_left(usual_changer(key, replicas));
         let membership = &self.replica_client.membership;
-        let drains =
-            |node: &NodeId| membership.with(node, |it| it.state) == Some(NodeState::Draining);
-        order.sort_by_key(|node| !self.serves(node) || drains(node));
+        let refuses = |node: &NodeId| match self.replica_client.is_local(node) {
+            true => self.check_clock().is_err(),
+            false => membership
+                .with(node, |it| it.state == NodeState::Draining || membership.has_wrong_clock(it))
+                .unwrap_or(false),
+        };
+        order.sort_by_key(|node| !self.serves(node) || refuses(node));
         order
     }
 

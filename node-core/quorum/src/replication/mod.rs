@@ -69,7 +69,7 @@ use tokio_util::task::TaskTracker;
 pub use write::put_until;
 pub use write::{OVERTAKEN, OpenWrite, Write, Written};
 
-use crate::{cluster_time::ClusterTime, local::ClockCeiling, replica_client::ReplicaClient};
+use crate::{local::ClockCeiling, replica_client::ReplicaClient};
 
 /// Limit of writes that continue after their answers. Beyond it, a write finishes before its answer.
 const FINISHING_COUNT_MAX: usize = 4_096;
@@ -205,7 +205,6 @@ pub struct QuorumClient {
     metrics: ServingMetrics,
     finishing: TaskTracker,
     finishing_count: Arc<AtomicUsize>,
-    pub(crate) cluster_time: ClusterTime,
     asked_for_steps: AskedForSteps,
     completed: Completed,
     key_locks: KeyLocks,
@@ -228,7 +227,6 @@ impl QuorumClient {
             metrics: ServingMetrics::default(),
             finishing: TaskTracker::new(),
             finishing_count: Arc::new(AtomicUsize::new(0)),
-            cluster_time: ClusterTime::new(),
             asked_for_steps: AskedForSteps::default(),
             completed: Completed::default(),
             key_locks: KeyLocks::default(),
@@ -272,13 +270,11 @@ impl QuorumClient {
     /// Issues a version that this node never issued before. It is below the ceiling, above which the next start
     /// begins if the clock was set back.
     async fn issue(&self) -> Result<Version, RequestError> {
-        // The clock may have jumped since the request checked it.
-        let now_micros = self.cluster_time.limit(self.clock.now_micros());
-        let version = self.clock.next_at(now_micros);
+        let version = self.clock.next();
         if let Some(ceiling) = self.ceiling.get()
             && ceiling.micros() <= version.micros
         {
-            let raised = ceiling.raise(version.micros, now_micros);
+            let raised = ceiling.raise(version.micros, self.clock.now_micros());
             raised.await.map_err(|error| {
                 RequestError::Busy(format!("cannot save the clock's ceiling: {error}"))
             })?;
@@ -289,8 +285,8 @@ impl QuorumClient {
     /// Sets how far this process's clock is off the others'. Above half the permitted drift, this
     /// process issues no versions.
     pub fn set_clock_offset(&self, micros: i64) {
-        let own = self.clock.now_micros();
-        self.cluster_time.set(own, own.saturating_add_signed(micros));
+        let own = self.clock.machine_micros();
+        self.replica_client.membership.time.set(own, own.saturating_add_signed(micros));
     }
 
     /// Checks that this process's clock is close to the others'.
@@ -298,7 +294,8 @@ impl QuorumClient {
     /// # Errors
     /// [`RequestError::Clock`].
     pub fn check_clock(&self) -> Result<(), RequestError> {
-        let Some(offset) = self.cluster_time.fault(self.clock.now_micros()) else { return Ok(()) };
+        let fault = self.replica_client.membership.time.fault(self.clock.machine_micros());
+        let Some(offset) = fault else { return Ok(()) };
         Err(RequestError::Clock { node: self.replica_client.me.clone(), offset })
     }
 
