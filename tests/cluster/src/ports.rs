@@ -42,6 +42,12 @@ pub fn reserve_port() -> io::Result<u16> {
     }
 }
 
+/// Keeps [`reserve_port`] from returning a port that a server has chosen by itself. Returns false if it is too late.
+#[must_use]
+pub fn claim_port(port: u16) -> bool {
+    RESERVED.lock().unwrap_or_else(PoisonError::into_inner).given.insert(port)
+}
+
 /// [`reserve_port`] for a test.
 ///
 /// # Panics

@@ -16,6 +16,7 @@ use serde_json::Value;
 use tako_test_cluster::{
     configuration::{Configuration, Coordinator, Deployment, Node},
     http::Request,
+    ports::claim_port,
     s3_server::S3Server,
 };
 pub(crate) use tako_test_cluster::{
@@ -115,6 +116,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<(u16, u16)>,
     launcher: Option<Process>,
     by_hand: Vec<Process>,
+    /// The ports of joined nodes that no other test gets.
+    joined_ports: Vec<u16>,
     /// The program that further processes run.
     pub(crate) program: PathBuf,
     /// Additional arguments of the launcher.
@@ -135,6 +138,7 @@ impl Cluster {
             nodes: (0..nodes).map(|_| (free_port(), free_port())).collect(),
             launcher: None,
             by_hand: Vec::new(),
+            joined_ports: Vec::new(),
             program: env!("CARGO_BIN_EXE_tako").into(),
             arguments: Vec::new(),
             environment: Vec::new(),
@@ -347,6 +351,7 @@ impl Cluster {
 
     /// The same, with this port in `--join`.
     pub(crate) fn join_at(&mut self, machine: &str, port: u16) -> Pid {
+        self.claim_last_ports(machine);
         let log =
             File::create(self.var().join(format!("log/machine-{machine}.log"))).expect("a log");
         let mut command = Command::new(&self.program);
@@ -356,6 +361,23 @@ impl Cluster {
             command.arg("--store").arg(self.var().join("store"));
         }
         self.keep(command.envs(self.environment.iter().cloned()).stderr(log))
+    }
+
+    /// A joined node takes the ports of its last start again, even if another test has reserved them since. So this
+    /// keeps other tests from them, and replaces those that one has already.
+    fn claim_last_ports(&mut self, machine: &str) {
+        let file = self.folder.path().join(machine).join("join/1/ticket.json");
+        let Ok(text) = fs::read(&file) else { return };
+        let mut ticket: Value = serde_json::from_slice(&text).expect("JSON");
+        for name in ["rpc_port", "http_port"] {
+            let mut port = ticket["machine"][name].to_string().parse().expect("a port");
+            if !self.joined_ports.contains(&port) && !claim_port(port) {
+                port = free_port();
+                ticket["machine"][name] = port.into();
+                fs::write(&file, ticket.to_string()).expect("written");
+            }
+            self.joined_ports.push(port);
+        }
     }
 
     /// Sends a signal to a process that was started by hand, and waits for its end.

@@ -7,14 +7,14 @@ mod past;
 mod rolling;
 mod traffic;
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, net::TcpListener, path::Path, process::Command};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::{
     automatic::must_have,
-    support::{Cluster, http, http_with, must_get, must_put, wait_for},
+    support::{Cluster, free_port, http, http_with, must_get, must_put, wait_for},
 };
 
 /// Unpacks the data of a release into the cluster's folder.
@@ -86,10 +86,16 @@ fn segments_compressed_tables_and_joined_nodes_of_the_second_release_open_whole(
     let mut cluster = in_three_buckets();
     left_by("0e0d9e5", &cluster);
     fs::create_dir(cluster.var().join("log")).expect("a folder");
+    // The archive has the ports of the day when it was made. Here, another test has got one of them.
+    let (ticket, taken) = (cluster.config().with_file_name("a/join/1/ticket.json"), free_port());
+    let text = fs::read_to_string(&ticket).expect("a ticket");
+    assert!(text.contains(r#""http_port":44307"#), "{text}");
+    fs::write(&ticket, text.replace("44307", &taken.to_string())).expect("written");
     // The launcher is ready only once the joined nodes serve too.
     let joined = ["a", "b"].map(|machine| cluster.join(machine));
     cluster.start();
     must_have(&cluster, &WITH_JOINED);
+    TcpListener::bind(("127.0.0.1", taken)).expect("the other test still has its port");
     for (machine, id) in [("a", "j1"), ("b", "j2")] {
         let folders = fs::read_dir(cluster.config().with_file_name(machine).join("data"));
         let names: Vec<_> = folders.expect("a folder").flatten().map(|it| it.file_name()).collect();
