@@ -8,31 +8,37 @@ use tako_types::{Kind, config::Phase};
 use tokio::time::{sleep, timeout};
 
 use crate::common::{
-    Cluster, eventually,
+    Cluster, copy_folder, eventually,
     moving::{A_WHILE, Move, partition_of, tail_of, value_of, vote_of},
 };
 
 const OLD: [&str; 3] = ["n1", "n2", "n3"];
 
-/// n4 replaces n3 while n3 is down; n3 returns later.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_node_that_is_added_again_with_old_records_revives_nothing() {
+/// A cluster in which n4 has replaced n3 while that was down, with the record of `k` still in its journal.
+async fn left_with_an_old_record(deletes_during_the_move: bool) -> Cluster {
     let mut cluster = Cluster::started(&THERE.start(), &OLD).await;
     cluster.write_both("n1", "first", Kind::Value, "v").await;
     cluster.covered().await;
-    // When n3 leaves, it is the only node that still has this record.
     cluster.faults.refuse_all();
     cluster.write_both("n1", "k", Kind::Value, "old").await;
     cluster.crash("n3").await;
     cluster.faults.clear();
     cluster.join_at(THERE.phase(2, Phase::Join, vec![])).await;
     cluster.publish(&THERE.phase(3, Phase::WriteBoth, vec![])).await;
-    cluster.write_both("n1", "k", Kind::Tombstone, "").await;
+    if deletes_during_the_move {
+        cluster.write_both("n1", "k", Kind::Tombstone, "").await;
+    }
     let barrier = cluster.barrier(&["n1", "n2"], 3).await;
     cluster.publish(&THERE.phase(4, Phase::ReadNew, barrier)).await;
     cluster.publish(&THERE.phase(5, Phase::Leave, vec![])).await;
     cluster.publish(&THERE.end(6)).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_node_that_is_added_again_with_old_records_revives_nothing() {
+    let mut cluster = left_with_an_old_record(true).await;
     let mut round = 0;
     eventually("the tombstone is purged", async || {
         round += 1;
@@ -207,19 +213,31 @@ async fn a_returned_node_keeps_its_journal_when_a_later_move_shows_that_it_was_c
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn a_member_with_old_records_of_a_partition_that_closed_its_folder_revives_nothing() {
-    let mut cluster = Cluster::started(&THERE.start(), &OLD).await;
-    cluster.covered().await;
-    cluster.faults.refuse_all();
-    cluster.write_both("n1", "k", Kind::Value, "old").await;
+async fn a_closed_folder_does_not_hide_that_the_disk_was_rolled_back() {
+    let (mut cluster, own, _) = returned_to_other_partitions().await;
+    let (data, backup) = (cluster.var("n3").join("data"), cluster.dir.path().join("backup"));
     cluster.crash("n3").await;
-    cluster.faults.clear();
-    cluster.join_at(THERE.phase(2, Phase::Join, vec![])).await;
-    cluster.publish(&THERE.phase(3, Phase::WriteBoth, vec![])).await;
-    let barrier = cluster.barrier(&["n1", "n2"], 3).await;
-    cluster.publish(&THERE.phase(4, Phase::ReadNew, barrier)).await;
-    cluster.publish(&THERE.phase(5, Phase::Leave, vec![])).await;
-    cluster.publish(&THERE.end(6)).await;
+    copy_folder(&data, &backup);
+    cluster.start("n3").await;
+    cluster.serves("n3").await;
+    cluster.write_both("n3", &own, Kind::Value, "in the store").await;
+    cluster.node("n3").snapshotter.step_here(partition_of(&own)).await.expect("a step");
+    cluster.write_both("n3", &own, Kind::Value, "lost").await;
+    cluster.crash("n3").await;
+    cluster.lose_disk("n3");
+    copy_folder(&backup, &data);
+    let later_move = APART.phase(12, Phase::Join, vec![]);
+    cluster.publish(&later_move).await;
+    cluster.join("n3", &later_move).await;
+    eventually("the loss is reported", async || !cluster.losses().is_empty()).await;
+    cluster.serves("n3").await;
+    assert_eq!(value_of(cluster.node("n3"), &own).await, Some(Some("in the store".to_owned())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_member_with_old_records_of_a_partition_that_closed_its_folder_revives_nothing() {
+    let mut cluster = left_with_an_old_record(false).await;
     purge(&cluster, "k").await;
     // n3 is still down while it becomes a member again.
     cluster.publish(&BACK.end(11)).await;
