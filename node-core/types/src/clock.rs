@@ -18,7 +18,7 @@ pub trait Clock: Send + Sync + std::fmt::Debug {
     /// Microseconds since the Unix epoch; may jump in either direction.
     fn now_micros(&self) -> u64;
 
-    /// What the machine's clock shows. It differs only for a clock that corrects the machine's.
+    /// The time on the machine's clock. It differs only for a clock that corrects the machine's.
     fn machine_micros(&self) -> u64 {
         self.now_micros()
     }

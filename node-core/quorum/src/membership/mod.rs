@@ -95,7 +95,7 @@ impl PeerStatus {
         at.elapsed() < SILENT_AFTER + self.rest
     }
 
-    /// What its clock shows now, judged by its last answer.
+    /// The present time on its clock, judged by its last answer.
     fn clock_now_micros(&self) -> Option<u64> {
         let since = u64::try_from(self.gossiped?.elapsed().as_micros()).ok()?;
         Some(self.answered_micros.saturating_add(since))
@@ -374,7 +374,7 @@ impl Membership {
         self.with(node, |peer| peer.is_lately(peer.heard).then_some(peer.clock_micros))?
     }
 
-    /// What the clocks of the nodes that were heard lately show now.
+    /// The present time on the clock of each node that was heard lately.
     pub(crate) fn clocks_micros(&self) -> Vec<u64> {
         let peers = self.peers.lock();
         let nodes = peers.values().filter(|it| it.is_lately(it.heard) && it.incarnation.0 > 0);
