@@ -1,9 +1,7 @@
 """One emulated machine: its power, and commands in it."""
 
-import re
 import shlex
 import socket
-import sys
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -30,9 +28,6 @@ printf '[Service]\nExecStart=\nExecStart=udevadm trigger -c add -s block -s net 
     install -D -m 644 /dev/stdin /etc/systemd/system/systemd-udev-trigger.service.d/few.conf
 """
 DATA_DISK = "/dev/disk/by-id/virtio-data"
-# qemu's NVMe disk can hang while the kernel mounts it. The console then shows this, and resets do not help.
-HUNG_ROOT = re.compile(r"nvme0: I/O .* timeout, reset controller")
-BOOT_TRIES = 3
 Result = TypeVar("Result")
 
 
@@ -61,23 +56,6 @@ class Guest:
 
     def power_on(self) -> None:
         """Returns when the guest takes commands. Its units may still be starting."""
-        for _ in range(BOOT_TRIES):
-            self.start_qemu()
-            self.wait_until("the guest takes commands", lambda: self.has_hung() or self.boot_id())
-            if not self.has_hung():
-                break
-            print(f"the emulated root disk of {self.name} has hung, so its power is cut", file=sys.stderr)
-            self.cut_power()
-        else:
-            raise self.running().failure(f"its emulated root disk has hung in {BOOT_TRIES} boots")
-        if self.is_new:
-            self.run(FEWER_DEVICES)
-            self.is_new = False
-
-    def has_hung(self) -> bool:
-        return HUNG_ROOT.search(self.running().said()) is not None
-
-    def start_qemu(self) -> None:
         self.boots += 1
         kernel = "net.ifnames=0 ipv6.disable=1"
         kernel += f" systemd.hostname={self.name} systemd.machine_id={self.number:032x}"
@@ -85,13 +63,16 @@ class Guest:
         kernel += f" ip={self.address}:::24::eth0:off"
         self.qemu = self.workspace.start(
             f"{self.name}-console-{self.boots}",
-            *self.image.architecture.qemu(self.image.kernel, kernel),
+            *self.image.architecture.qemu(self.image.kernel, f"file={self.root}", kernel),
             *self.hardware,
-            *["-drive", f"file={self.root},if=none,id=root", "-device", "nvme,drive=root,serial=root"],
             *["-drive", f"file={self.data},if=none,id=data", "-device", "virtio-blk,drive=data,serial=data"],
             *["-netdev", f"tap,id=net,ifname={self.device},script=no,downscript=no"],
             *["-device", f"virtio-net,netdev=net,romfile=,mac=52:54:00:00:00:{self.number:02x}"],
         )
+        self.wait_until("the guest takes commands", self.boot_id)
+        if self.is_new:
+            self.run(FEWER_DEVICES)
+            self.is_new = False
 
     def cut_power(self) -> None:
         self.running().kill()

@@ -1,4 +1,4 @@
-"""A disk with Debian and systemd, and its kernel. They are made once, and kept in target/tools/guests."""
+"""A disk with Debian and systemd, its kernel and its initrd. They are made once, and kept in target/tools/guests."""
 
 import fcntl
 import hashlib
@@ -13,10 +13,18 @@ from pathlib import Path
 from harness.errors import Failure, Missing
 from harness.programs import ROOT, output_of
 
+from machines.initrd import INIT, make_initrd
+
 RELEASE = "bookworm"
-PACKAGES = "systemd systemd-sysv udev dbus kmod iproute2 ca-certificates xfsprogs"
+PACKAGES = "systemd systemd-sysv udev dbus kmod iproute2 ca-certificates xfsprogs busybox-static"
 # The programs that this machine needs, and their packages in Debian.
-TOOLS = {"debootstrap": "debootstrap", "ip": "iproute2", "mke2fs": "e2fsprogs", "qemu-img": "qemu-utils"}
+TOOLS = {
+    "cpio": "cpio",
+    "debootstrap": "debootstrap",
+    "ip": "iproute2",
+    "mke2fs": "e2fsprogs",
+    "qemu-img": "qemu-utils",
+}
 COMMAND_PORT = 4000
 # The files that the image adds to Debian. They run the test's commands, at less cost than SSH.
 FILES = {
@@ -52,7 +60,7 @@ rm -rf /var/lib/apt/lists/* /boot/initrd* /etc/resolv.conf /etc/hostname
 : > /etc/machine-id
 """
 # This machine cannot run the programs of another architecture, so the guest installs them in its first boot.
-# Its kernel needs no initrd, and making one would take minutes.
+# Debian's own initrd is not used, and making it would take minutes.
 DONE = "the image is complete"
 SECOND_STAGE = f"""#!/bin/sh -e
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin INITRD=No
@@ -84,16 +92,22 @@ class Architecture:
     processor: str
     console: str
 
-    def qemu(self, kernel: Path, parameters: str) -> list[object]:
-        """Starts a machine without devices, whose root will be its first NVMe disk.
+    def qemu(self, kernel: Path, root: str, parameters: str) -> list[object]:
+        """Starts a machine whose only device is its root disk. `root` has qemu's options for that drive.
 
         It is always emulated. Some virtual hosts offer a KVM in which no guest boots.
         """
         return [
             *[self.emulator, "-machine", f"{self.machine},accel=tcg", "-cpu", self.processor],
-            *["-m", "1024", "-nodefaults", "-display", "none", "-serial", "stdio", "-kernel", kernel],
-            *["-append", f"root=/dev/nvme0n1 rw rootwait console={self.console} {QUIET} {EMULATED} {parameters}"],
+            *["-m", "1024", "-nodefaults", "-display", "none", "-serial", "stdio"],
+            *["-kernel", kernel, "-initrd", initrd_of(kernel)],
+            *["-append", f"rw console={self.console} {QUIET} {EMULATED} {parameters}"],
+            *["-drive", f"{root},if=none,id=root", "-device", "virtio-blk,drive=root,serial=root"],
         ]
+
+
+def initrd_of(kernel: Path) -> Path:
+    return kernel.with_name("initrd")
 
 
 # The vector instructions of newer processors are slow in the emulator.
@@ -125,7 +139,7 @@ def image(more_packages: Sequence[str] = (), architecture: Architecture = X86) -
     """Finds or makes the image. Making it needs Debian's mirror, so call this before `network.enter`."""
     own = [f"linux-image-cloud-{architecture.name}", *architecture.packages.split()]
     packages = [*PACKAGES.split(), *own, *more_packages]
-    name = hashlib.sha256(repr((RELEASE, packages, FILES, SETUP)).encode()).hexdigest()[:16]
+    name = hashlib.sha256(repr((RELEASE, packages, FILES, SETUP, INIT)).encode()).hexdigest()[:16]
     folder = (ROOT / "target/tools/guests" / name).resolve()
     found = Image(folder / "root.img", folder / "vmlinuz", architecture)
     install_tools(TOOLS | {architecture.emulator: architecture.emulator_package})
@@ -149,34 +163,38 @@ def make(wanted: Image, packages: Sequence[str]) -> None:
         for path, text in FILES.items():
             (root / path).parent.mkdir(parents=True, exist_ok=True)
             (root / path).write_text(text.lstrip())
-        kernel = (finish_in_guest if is_foreign else finish_here)(root, wanted)
+        kernel = unpack_kernel(root, Path(place, "kernel"))
+        if is_foreign:
+            finish_in_guest(root, kernel, wanted)
+        else:
+            output_of("chroot", root, "sh", "-ec", SETUP)
+            make_disk(root, wanted.disk)
+        initrd_of(kernel).replace(initrd_of(wanted.kernel))
         # The kernel comes last, because it shows that the image is complete.
         kernel.replace(wanted.kernel)
 
 
-def finish_here(root: Path, wanted: Image) -> Path:
-    """Makes the disk, and returns the kernel."""
-    output_of("chroot", root, "sh", "-ec", SETUP)
-    make_disk(root, wanted.disk)
-    return next(root.glob("boot/vmlinuz-*"))
+def unpack_kernel(root: Path, folder: Path) -> Path:
+    """Takes the kernel from the packages that debootstrap has fetched, and makes its initrd beside it."""
+    for package in ("linux-image-[0-9]*", "busybox-static_*"):
+        output_of("dpkg-deb", "-x", next(root.glob(f"var/cache/apt/archives/{package}.deb")), folder)
+    kernel = next(folder.glob("boot/vmlinuz-*"))
+    make_initrd(folder, initrd_of(kernel))
+    return kernel
 
 
-def finish_in_guest(root: Path, wanted: Image) -> Path:
-    """Makes the disk, and returns the kernel. The guest has no network."""
-    unpacked = root.parent / "kernel"
-    output_of("dpkg-deb", "-x", next(root.glob("var/cache/apt/archives/linux-image-[0-9]*.deb")), unpacked)
-    kernel = next(unpacked.glob("boot/vmlinuz-*"))
+def finish_in_guest(root: Path, kernel: Path, wanted: Image) -> None:
+    """Makes the disk. The guest has no network."""
     (root / "second-stage").write_text(SECOND_STAGE)
     (root / "second-stage").chmod(0o755)
     make_disk(root, wanted.disk)
     # The kernel panics when the script ends, and that ends qemu.
-    qemu = [*wanted.architecture.qemu(kernel, "init=/second-stage panic=-1"), "-no-reboot"]
-    drive = f"file={wanted.disk},format=raw,cache=unsafe,if=none,id=root"
+    drive = f"file={wanted.disk},format=raw,cache=unsafe"
+    qemu = [*wanted.architecture.qemu(kernel, drive, "start=/second-stage panic=-1"), "-no-reboot"]
     bounded = ["timeout", "--foreground", SECOND_STAGE_SECONDS_MAX]
-    said = output_of(*bounded, *qemu, "-drive", drive, "-device", "nvme,drive=root,serial=root").stdout
+    said = output_of(*bounded, *qemu).stdout
     if DONE not in said:
         raise Failure(f"the second stage of debootstrap failed:\n{said[-4000:]}")
-    return kernel
 
 
 def make_disk(root: Path, disk: Path) -> None:
