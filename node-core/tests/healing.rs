@@ -119,14 +119,16 @@ async fn what_was_found_intact_long_ago_is_not_written_back() {
     let at = rotten.windows(5).position(|five| five == b"value").expect("the value");
     rotten[at] ^= 1;
     commit_wrongly(&cluster, "k1", Bytes::from(rotten), above(cluster.node("n1"))).await;
-    // The search for an intact copy waits for n3, and meanwhile half of the grace passes.
+    // The search for an intact copy waits for n3, and meanwhile half of the grace passes. The clock
+    // begins behind, because the node would ignore a jump ahead of the other clocks.
+    clock.skew(-13 * 3_600 * 1_000_000);
     cluster.network.cut("n2", "n3");
     let order = ScrubOrder { start: true, partitions: vec![P], ..ScrubOrder::default() };
     let healer = cluster.node("n2").healer.clone();
     healer.on_order(&order).expect("it holds the partition");
     let row = || healer.report().partitions.first().copied().unwrap_or_default();
     eventually("the bad record is met", async || row().bad == 1).await;
-    clock.skew(13 * 3_600 * 1_000_000);
+    clock.skew(0);
     eventually("the pass is over", async || row().whole).await;
     assert_eq!(row().healed, 0);
     let findings = healer.report().findings;
