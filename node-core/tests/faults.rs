@@ -1,19 +1,16 @@
-//! Tests of running clusters with failing stores, disks, clocks and networks.
+//! Tests of running clusters with failing stores, disks and networks.
 
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use crate::common::{Cluster, eventually, get, key, logged, one_bucket, put, text, write};
+use crate::common::{Cluster, eventually, get, key, one_bucket, put, text, write};
 use tako_flatbuf::NodeState;
 use tako_journal::{FsDisk, Identity, fault::FaultDisk};
-use tako_node_core::{
-    membership::Gossiper,
-    replication::{Read, RequestError, Write},
-};
+use tako_node_core::replication::{Read, Write};
 use tako_snapshot::fault::{Match, When};
-use tako_types::{PartitionId, Version};
+use tako_types::PartitionId;
 
 const THREE: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -246,112 +243,6 @@ async fn a_full_disk_refuses_writes_keeps_reads_and_ends_with_the_shortage() {
         let found = get(cluster.serving("n1"), &format!("big{n}")).await.expect("read");
         assert_eq!(found.map(|value| value.len()), Some(1 << 20), "big{n}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_goes_back_an_hour_still_writes_newer_versions() {
-    let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
-    let clock = cluster.clock("n1");
-    put(cluster.serving("n1"), "k", "1").await.expect("written");
-    clock.skew(-3_600_000_000);
-    put(cluster.serving("n1"), "k", "2").await.expect("written");
-    assert_eq!(get(cluster.serving("n2"), "k").await.expect("read").as_deref(), Some("2"));
-    // The same after a restart, when only the ceiling on disk is left.
-    cluster.crash("n1").await;
-    cluster.start("n1").await;
-    eventually("it serves", async || {
-        put(cluster.serving("n2"), "other", "v").await.is_ok()
-            && cluster.serving("n2").readiness().is_ok()
-    })
-    .await;
-    eventually("its clock is found out", async || {
-        put(cluster.serving("n1"), "k", "3").await.is_err()
-    })
-    .await;
-    put(cluster.serving("n2"), "k", "4").await.expect("the others serve");
-    assert_eq!(get(cluster.serving("n1"), "k").await.expect("read").as_deref(), Some("4"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_clock_a_day_ahead_issues_no_versions_and_the_others_go_on() {
-    let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
-    let clock = cluster.clock("n1");
-    put(cluster.serving("n1"), "k", "1").await.expect("written");
-    Gossiper::new(cluster.node("n1").serving.clone()).round().await;
-    clock.skew(86_400_000_000);
-    let refused = put(cluster.serving("n1"), "k", "from the future").await;
-    assert!(matches!(refused, Err(RequestError::Clock { .. })), "{refused:?}");
-    put(cluster.serving("n2"), "k", "2").await.expect("the others serve");
-    assert_eq!(get(cluster.serving("n1"), "k").await.expect("read").as_deref(), Some("2"));
-    clock.skew(0);
-    eventually("it serves again", async || put(cluster.serving("n1"), "k", "3").await.is_ok())
-        .await;
-    let written = put(cluster.serving("n1"), "new", "v").await.expect("written");
-    cluster.serving("n2").clock().check(written.version).expect("it is of the present");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_clock_is_ahead_dates_no_step_by_it_and_runs_no_conditional_writes() {
-    let mut cluster = Cluster::started(&logged::config(1, ""), &THREE).await;
-    let wrong = cluster.in_line()[0];
-    Gossiper::new(cluster.node(wrong).serving.clone()).round().await;
-    cluster.clock(wrong).skew(3_600_000_000);
-    let right = cluster.serving(cluster.in_line()[1]);
-    put(right, "k", "v").await.expect("written");
-    cluster.node(wrong).snapshotter.step_here(PartitionId(0)).await.expect("a step");
-    let view = cluster.node(wrong).replica.engine().view(PartitionId(0)).expect("a view");
-    let micros = view.meta.log.as_ref().expect("the step has a date").micros;
-    right.clock().check(Version { micros, origin: 0 }).expect("it is of the present");
-
-    let mut keys = (0..).map(|n| key(&format!("k{n}")));
-    let its_key = keys.find(|key| right.usual_changer_of(key) == Some(wrong.into())).expect("one");
-    for id in THREE {
-        eventually("another node runs the key's conditional writes", async || {
-            cluster.serving(id).changers_of(&its_key).last() == Some(&wrong.into())
-        })
-        .await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_was_ahead_at_the_start_and_is_set_right_issues_versions_of_the_present() {
-    let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
-    let clock = cluster.clock("n1");
-    cluster.crash("n1").await;
-    clock.skew(86_400_000_000);
-    cluster.start("n1").await;
-    eventually("its clock is found out", async || cluster.serving("n1").check_clock().is_err())
-        .await;
-    clock.skew(0);
-    for name in ["before a restart", "after it"] {
-        eventually("its clock is right", async || cluster.serving("n1").check_clock().is_ok())
-            .await;
-        eventually("it writes", async || put(cluster.serving("n1"), name, "v").await.is_ok()).await;
-        let written = put(cluster.serving("n1"), name, "v").await.expect("written");
-        cluster.serving("n2").clock().check(written.version).expect(name);
-        cluster.crash("n1").await;
-        cluster.start("n1").await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_clock_days_ahead_purges_no_value_that_has_not_expired() {
-    // Steps run only on request.
-    let mut cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
-    let p = key("k").partition(2);
-    let mut expiring = crate::common::write("k", "kept");
-    (expiring.expires_at_micros, expiring.w) =
-        (cluster.serving("n2").clock().now_micros() + 3_600_000_000, Some(3));
-    cluster.serving("n2").put(&expiring, Duration::from_secs(5)).await.expect("written");
-    cluster.node("n2").snapshotter.step_here(p).await.expect("a step");
-    cluster.covered().await;
-    cluster.clock("n1").skew(3 * 86_400_000_000);
-    eventually("its clock is found out", async || cluster.serving("n1").check_clock().is_err())
-        .await;
-    cluster.node("n1").snapshotter.step_here(p).await.expect("a step");
-    let purged = &cluster.node("n1").snapshotter.metrics().purged;
-    assert_eq!(purged.load(std::sync::atomic::Ordering::Relaxed), 0);
-    assert_eq!(get(cluster.serving("n2"), "k").await.expect("read").as_deref(), Some("kept"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

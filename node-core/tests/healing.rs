@@ -111,24 +111,29 @@ async fn a_bad_record_in_the_snapshot_is_healed_by_a_replica_that_has_it_intact(
 /// By then, the tombstone above the found record may have been purged.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_found_intact_long_ago_is_not_written_back() {
+    const HALF_OF_THE_GRACE_AND_MORE: i64 = 13 * 3_600 * 1_000_000;
     let mut cluster = Cluster::started(&one_partition(3), &THREE).await;
-    let clock = cluster.clock("n2");
     cluster.fill("n1", 3, "value").await;
     step(cluster.node("n1")).await;
     let mut rotten = voted(cluster.node("n1"), "k1").await.bytes().to_vec();
     let at = rotten.windows(5).position(|five| five == b"value").expect("the value");
     rotten[at] ^= 1;
     commit_wrongly(&cluster, "k1", Bytes::from(rotten), above(cluster.node("n1"))).await;
-    // The search for an intact copy waits for n3, and meanwhile half of the grace passes. The clock
-    // begins behind, because the node would ignore a jump ahead of the other clocks.
-    clock.skew(-13 * 3_600 * 1_000_000);
+    // n2 would ignore a jump that no other clock shares.
+    cluster.clock("n1").skew(HALF_OF_THE_GRACE_AND_MORE);
+    eventually("n2 has heard the clock of n1", async || {
+        cluster.serving("n2").health().text().contains("the clock of n1 is off")
+    })
+    .await;
+    // The search for an intact copy waits for n3, and meanwhile the time passes.
     cluster.network.cut("n2", "n3");
     let order = ScrubOrder { start: true, partitions: vec![P], ..ScrubOrder::default() };
     let healer = cluster.node("n2").healer.clone();
     healer.on_order(&order).expect("it holds the partition");
     let row = || healer.report().partitions.first().copied().unwrap_or_default();
     eventually("the bad record is met", async || row().bad == 1).await;
-    clock.skew(0);
+    cluster.clock("n2").skew(HALF_OF_THE_GRACE_AND_MORE);
+    cluster.serving("n2").set_clock_offset(0);
     eventually("the pass is over", async || row().whole).await;
     assert_eq!(row().healed, 0);
     let findings = healer.report().findings;

@@ -7,6 +7,7 @@ mod common;
 
 mod changes;
 mod client;
+mod clocks;
 mod cut_short;
 mod draining;
 mod epochs;

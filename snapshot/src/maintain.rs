@@ -249,7 +249,7 @@ impl Maintenance {
 
 /// True if a checkpoint has been expired for `since`, and the last garbage collection is long enough ago.
 fn is_collection_due(shared: &Shared, partition: PartitionId, db: &Db, since: Duration) -> bool {
-    let now = StoreClock::new(shared.wall.clone()).now() - since;
+    let now = StoreClock::new(shared.deleting_clock()).now() - since;
     is_interval_over(shared, partition)
         && db
             .manifest()
@@ -333,7 +333,7 @@ async fn states_in_use(
     partition: PartitionId,
     latest: &VersionedManifest,
 ) -> Result<Vec<Uuid>, SnapshotError> {
-    let then = StoreClock::new(shared.wall.clone()).now() - shared.options.lease / 2;
+    let then = StoreClock::new(shared.deleting_clock()).now() - shared.options.lease / 2;
     let mut leases = latest.checkpoints().to_vec();
     leases.retain(|it| it.name.is_none() && it.expire_time.is_some() && it.create_time < then);
     leases.sort_unstable_by_key(|lease| std::cmp::Reverse(lease.manifest_id));
@@ -385,7 +385,7 @@ async fn run_collection(
     let watched = Arc::new(CountingStore::new(shared.store.object_store()));
     let collector = GarbageCollectorBuilder::new(shared.db_path(partition), watched.clone())
         .with_options(settings::collector(shared.store.overwrites_conditionally()))
-        .with_system_clock(StoreClock::new(shared.wall.clone()));
+        .with_system_clock(StoreClock::new(shared.deleting_clock()));
     let deadline = shared.options.maintain_deadline;
     let collector = collector.build();
     let run = tokio::time::timeout(deadline, Box::pin(collector.run_gc_once()));

@@ -162,7 +162,7 @@ impl Snapshots {
 
 impl Shared {
     fn now(&self) -> DateTime<Utc> {
-        StoreClock::new(self.wall.clone()).now()
+        StoreClock::new(self.deleting_clock()).now()
     }
 
     fn age_of(&self, changed: DateTime<Utc>) -> Duration {

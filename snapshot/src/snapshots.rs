@@ -145,6 +145,8 @@ pub(crate) struct Shared {
     pub(crate) store: Store,
     pub(crate) options: SnapshotOptions,
     pub(crate) wall: Arc<dyn Clock>,
+    /// See [`Snapshots::delete_by`].
+    deleting_clock: Mutex<Arc<dyn Clock>>,
     pub(crate) merge_fn: MergeFn,
     pub(crate) merge: Arc<RecordMerge>,
     pub(crate) cache: Arc<dyn DbCache>,
@@ -210,6 +212,7 @@ impl Snapshots {
                 store,
                 chunk_bytes: Arc::default(),
                 options,
+                deleting_clock: Mutex::new(clock.clone()),
                 wall: clock,
                 merge_fn: merge,
                 merge: Arc::new(RecordMerge(merge)),
@@ -246,6 +249,12 @@ impl Snapshots {
     /// the store. Steps and garbage collection continue.
     pub fn hold_compaction(&self, on: bool) {
         self.shared.hold.set(on);
+    }
+
+    /// From now on, `clock` decides if a checkpoint has expired or a file is old enough to be deleted. A wall clock
+    /// that is far ahead would delete the whole history.
+    pub fn delete_by(&self, clock: Arc<dyn Clock>) {
+        *self.shared.deleting_clock.lock() = clock;
     }
 
     /// Takes over the writing of a partition: this call fences any older writer. Creates the database if
@@ -404,6 +413,11 @@ impl Drop for Shared {
 }
 
 impl Shared {
+    /// See [`Snapshots::delete_by`].
+    pub(crate) fn deleting_clock(&self) -> Arc<dyn Clock> {
+        self.deleting_clock.lock().clone()
+    }
+
     pub(crate) fn metadata_bytes(&self) -> usize {
         self.tables.bytes() + self.hybrid().map_or(0, Hybrid::memory_bytes)
     }

@@ -82,7 +82,7 @@ impl PartitionReader {
         survey.chores.show = table_names(&latest) != table_names(&shown);
         survey.chores.compact = compact::has_many_tables(&latest)
             || (!survey.chores.show && compact::frees_room(shared, p, db, &shown).await);
-        let now = shared.wall.now_micros();
+        let now = shared.deleting_clock().now_micros();
         for free_from in shared.replaced_tables(p, &latest).await?.into_values() {
             if free_from <= now {
                 survey.chores.collect = true;
@@ -123,7 +123,7 @@ impl Shared {
             .filter(|name| *name < first.as_str() && !in_use.contains(*name))
             .map(|name| (name.to_owned(), old_from))
             .collect();
-        let now = self.wall.now_micros();
+        let now = self.deleting_clock().now_micros();
         let end_of = |checkpoint: &Checkpoint| {
             checkpoint
                 .expire_time

@@ -1,12 +1,12 @@
-//! Judges this process's clock by those of the nodes, and replaces it while it is far ahead.
+//! Judges this process's clock by those of the nodes, and replaces it while it is far off.
 //!
-//! Invariant: a clock that jumps ahead is found out by its next reading, not by the next gossip. For that, the steady
+//! Invariant: a clock that jumps is found out by its next reading, not by the next gossip. For that, the steady
 //! clock carries on the time on which the nodes last agreed.
 
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -25,18 +25,30 @@ pub(crate) struct ClusterTime {
     at_start_micros: AtomicU64,
     /// The distance of this process's clock from it, at the last comparison.
     offset_micros: AtomicU64,
+    /// See [`Membership::confirm_time`](crate::membership::Membership::confirm_time).
+    pub(crate) is_confirmed: AtomicBool,
 }
 
 impl Default for ClusterTime {
     fn default() -> Self {
-        Self { start: Instant::now(), at_start_micros: 0.into(), offset_micros: 0.into() }
+        Self {
+            start: Instant::now(),
+            at_start_micros: 0.into(),
+            offset_micros: 0.into(),
+            is_confirmed: false.into(),
+        }
     }
 }
 
 impl ClusterTime {
     /// Takes the median of the nodes' clocks and of the time so far. Of two middle ones, that nearer to `own` counts.
     pub(crate) fn compare(&self, own: u64, mut clocks: Vec<u64>) {
-        clocks.push(self.now().unwrap_or(own));
+        let so_far = self.now();
+        // The clock may be wrong from the start. Its time must not be carried on after it is set right.
+        if clocks.is_empty() && so_far.is_none() {
+            return;
+        }
+        clocks.push(so_far.unwrap_or(own));
         clocks.sort_unstable();
         let middle = &clocks[(clocks.len() - 1) / 2..=clocks.len() / 2];
         self.set(own, middle.iter().copied().min_by_key(|it| it.abs_diff(own)).unwrap_or(own));
@@ -55,8 +67,8 @@ impl ClusterTime {
 
     /// How far the clock that shows `own` is off, if that is too far.
     pub(crate) fn fault(&self, own: u64) -> Option<Duration> {
-        let ahead = self.now().map_or(0, |now| own.saturating_sub(now));
-        let offset = Duration::from_micros(ahead.max(self.offset_micros.load(Ordering::Relaxed)));
+        let present = self.now().map_or(0, |now| own.abs_diff(now));
+        let offset = Duration::from_micros(present.max(self.offset_micros.load(Ordering::Relaxed)));
         (OFFSET_MAX < offset).then_some(offset)
     }
 
@@ -65,11 +77,10 @@ impl ClusterTime {
         self.now().is_some_and(|now| OFFSET_MAX < Duration::from_micros(now.abs_diff(other)))
     }
 
-    /// `own`, or the cluster's time if `own` is too far ahead of it.
+    /// `own`, or the cluster's time if `own` is too far from it.
     fn limit(&self, own: u64) -> u64 {
-        let is_far_behind =
-            |now: &u64| OFFSET_MAX < Duration::from_micros(own.saturating_sub(*now));
-        self.now().filter(is_far_behind).unwrap_or(own)
+        let is_far = |now: &u64| OFFSET_MAX < Duration::from_micros(own.abs_diff(*now));
+        self.now().filter(is_far).unwrap_or(own)
     }
 
     fn now(&self) -> Option<u64> {
@@ -82,8 +93,9 @@ impl ClusterTime {
     }
 }
 
-/// The machine's clock, or the cluster's time while the machine's is far ahead. A date from the future would stay in
-/// snapshots and histories after the clock is set right, because their times never go back.
+/// The machine's clock, or the cluster's time while the machine's is far off. A date from the future would stay in
+/// snapshots and histories after the clock is set right, because their times never go back. By a time of the past, new
+/// values would expire at once, and expired tokens would count.
 #[derive(Debug)]
 pub(crate) struct CheckedClock {
     pub(crate) machine: Arc<dyn Clock>,
@@ -121,17 +133,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_jump_ahead_shows_at_once_and_also_with_one_other_clock_or_none() {
-        let time = ClusterTime::default();
-        time.compare(NOW, vec![NOW, NOW]);
-        tokio::time::advance(Duration::from_micros(DAY)).await;
-        let (right, wrong) = (NOW + DAY, NOW + 2 * DAY);
-        assert_eq!((time.fault(right), time.limit(right + 5)), (None, right + 5));
-        assert_eq!((time.fault(wrong), time.limit(wrong)), (OFF, right));
-        for others in [vec![right, right], vec![right], Vec::new()] {
-            time.compare(wrong, others);
-            assert_eq!(time.fault(wrong), OFF);
+    async fn a_jump_shows_at_once_and_also_with_one_other_clock_or_none() {
+        let right = NOW + DAY;
+        for wrong in [right + DAY, right - DAY] {
+            let time = ClusterTime::default();
+            time.compare(NOW, vec![NOW, NOW]);
+            tokio::time::advance(Duration::from_micros(DAY)).await;
+            assert_eq!((time.fault(right), time.limit(right + 5)), (None, right + 5));
+            assert_eq!((time.fault(wrong), time.limit(wrong)), (OFF, right));
+            for others in [vec![right, right], vec![right], Vec::new()] {
+                time.compare(wrong, others);
+                assert_eq!((time.fault(wrong), time.limit(wrong)), (OFF, right));
+            }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_that_is_set_before_any_other_is_heard_counts_at_once() {
+        let time = ClusterTime::default();
+        time.compare(NOW + DAY, Vec::new());
+        assert_eq!((time.fault(NOW), time.limit(NOW)), (None, NOW));
     }
 
     #[tokio::test(start_paused = true)]

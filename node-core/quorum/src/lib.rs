@@ -16,3 +16,5 @@ pub mod proxy;
 pub mod replica_client;
 pub mod replication;
 pub mod traced;
+
+pub use passed_time::PassedClock;

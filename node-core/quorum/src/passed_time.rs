@@ -5,13 +5,41 @@
 //! - This machine's clock counts only as far as the steady clock confirms it. This covers a single node, and
 //!   nodes that share a machine. A jump that lasts for a day was a correction, and counts from then on.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
-use tako_types::limits::CLOCK_DRIFT_MAX;
+use tako_types::{Clock, HybridClock, limits::CLOCK_DRIFT_MAX};
 use tokio::time::Instant;
 
+use crate::replica_client::ReplicaClient;
+
 const JUMP_COUNTS_AFTER: Duration = Duration::from_secs(86_400);
+
+/// A wall clock that is held back while it is further ahead of the passed time than clocks may differ.
+#[derive(Debug)]
+pub struct PassedClock {
+    wall: HybridClock,
+    client: Weak<ReplicaClient>,
+}
+
+impl PassedClock {
+    /// Judges `wall` by the nodes that `client` hears.
+    #[must_use]
+    pub fn new(wall: HybridClock, client: &Arc<ReplicaClient>) -> Self {
+        Self { wall, client: Arc::downgrade(client) }
+    }
+}
+
+impl Clock for PassedClock {
+    fn now_micros(&self) -> u64 {
+        let now = self.wall.now_micros();
+        let passed = self.client.upgrade().map_or(0, |client| client.passed_micros(now));
+        now.min(passed.saturating_add(micros(CLOCK_DRIFT_MAX)))
+    }
+}
 
 /// A wall clock without its jumps ahead.
 #[derive(Debug, Default)]

@@ -97,8 +97,8 @@ impl Replica {
         PutOptions { repair, until_micros, known }: PutOptions,
     ) -> Result<PutOutcome, RpcError> {
         let _admitted = self.admit(p, epoch)?;
-        // By the machine's clock, because the cluster's time lags for a moment after this machine was suspended.
-        if until_micros != 0 && until_micros < self.engine.clock().machine_micros() {
+        // Also by the machine's clock, because the cluster's time lags for a moment after this machine was suspended.
+        if until_micros != 0 && until_micros < self.engine.clock().latest_micros() {
             // A tombstone above this write may be purged by now.
             let text = "the write came too late, or the clocks are far apart";
             return Err(RpcError::new(ErrorKind::Unavailable, text));
@@ -230,6 +230,14 @@ impl Replica {
         // plain writes.
         if let Err(drift) = self.engine.clock().check(ballot) {
             return Err(RpcError::new(ErrorKind::Invalid, drift.to_string()));
+        }
+        // That check fails if this node's own clock is far ahead. A sole replica has nobody to wait for.
+        let (me, now) = (self.engine.node(), || self.engine.clock().now_micros());
+        if !self.membership.confirm_time(&self.config, me, now)
+            && 1 < self.config.current().placement(p).holders.len()
+        {
+            let text = format!("{me} has heard no node with a similar clock since its start");
+            return Err(RpcError::new(ErrorKind::Unavailable, text));
         }
         loop {
             match self.engine.prepare(p, key, ballot).await.map_err(rpc_error)? {

@@ -39,6 +39,7 @@ use std::{
 
 use futures::{StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
+use tako_quorum::PassedClock;
 use tako_snapshot::{PartitionWriter, SnapshotError, Snapshots};
 use tako_types::{ErrorKind, PartitionId, StepNumber};
 use tokio::{
@@ -182,6 +183,8 @@ impl Snapshotter {
         engine: Arc<Engine>,
         shutdown: CancellationToken,
     ) -> Arc<Self> {
+        let passed = PassedClock::new(engine.clock().clone(), &replica_client);
+        engine.snapshots().delete_by(Arc::new(passed));
         Arc::new(Self {
             replica_client,
             snapshots: engine.snapshots().clone(),

@@ -37,18 +37,21 @@ use tokio_util::sync::CancellationToken;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Wall time with an offset that tests change.
-#[derive(Debug, Default)]
-pub struct SkewedClock(AtomicI64);
+#[derive(Debug)]
+pub struct SkewedClock {
+    right: Arc<dyn Clock>,
+    by_micros: AtomicI64,
+}
 
 impl SkewedClock {
     pub fn skew(&self, by_micros: i64) {
-        self.0.store(by_micros, Ordering::SeqCst);
+        self.by_micros.store(by_micros, Ordering::SeqCst);
     }
 }
 
 impl Clock for SkewedClock {
     fn now_micros(&self) -> u64 {
-        SystemClock.now_micros().saturating_add_signed(self.0.load(Ordering::SeqCst))
+        self.right.now_micros().saturating_add_signed(self.by_micros.load(Ordering::SeqCst))
     }
 }
 
@@ -235,14 +238,12 @@ impl Cluster {
     }
 
     pub fn clock(&mut self, id: &str) -> Arc<SkewedClock> {
-        self.clocks.entry(id.to_owned()).or_default().clone()
-    }
-
-    fn clock_for(&mut self, id: &str) -> Arc<dyn Clock> {
-        match &self.runtime_clock {
+        let right: Arc<dyn Clock> = match &self.runtime_clock {
             Some(clock) => clock.clone(),
-            None => self.clock(id),
-        }
+            None => Arc::new(SystemClock),
+        };
+        let new = || Arc::new(SkewedClock { right, by_micros: AtomicI64::new(0) });
+        self.clocks.entry(id.to_owned()).or_insert_with(new).clone()
     }
 
     pub fn options(&mut self, id: &str) -> NodeOptions {
@@ -253,7 +254,7 @@ impl Cluster {
             source: ConfigSource::File(self.dir.path().join("config.yaml")),
             store: Some(self.store.clone()),
             accept_loss: false,
-            clock: self.clock_for(id),
+            clock: self.clock(id),
             seed: self.seeds.fetch_add(1, Ordering::Relaxed) * 7919,
             network: Arc::new(self.network.as_host(id)),
             disk: self.disk.clone(),
@@ -342,7 +343,7 @@ impl Cluster {
             id: NodeId::new(id),
             var: Some(self.var(id)),
             source: ConfigSource::File(self.dir.path().join("config.yaml")),
-            clock: self.clock_for(id),
+            clock: self.clock(id),
             seed: self.seeds.fetch_add(1, Ordering::Relaxed) * 7919,
             network: Arc::new(self.network.as_host(id)),
             disk: self.disk.clone(),

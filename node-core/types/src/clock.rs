@@ -116,6 +116,12 @@ impl HybridClock {
         self.clock.machine_micros()
     }
 
+    /// The later of [`Self::now_micros`] and [`Self::machine_micros`].
+    #[must_use]
+    pub fn latest_micros(&self) -> u64 {
+        self.now_micros().max(self.machine_micros())
+    }
+
     /// The highest time that [`Self::next`] has issued, in microseconds.
     #[must_use]
     pub fn last_micros(&self) -> u64 {

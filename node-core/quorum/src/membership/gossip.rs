@@ -119,6 +119,7 @@ impl Gossiper {
         } else {
             time.compare(self.serving.clock().machine_micros(), client.membership.clocks_micros());
         }
+        self.serving.confirm_time();
     }
 
     /// Logs once that a node is silent, and once that it answers again. The list of events shows both later.

@@ -13,7 +13,7 @@ mod pace;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -23,11 +23,16 @@ use lists::Known;
 pub use lists::{Hearing, Reader};
 use parking_lot::Mutex;
 use tako_flatbuf::{GossipState, NodeState, PartitionGossip, Safety};
-use tako_types::{Clock, Epoch, Incarnation, Latency, NodeId, PartitionId, StepNumber};
+use tako_types::{
+    Clock, Epoch, Incarnation, Latency, NodeId, PartitionId, StepNumber, limits::CLOCK_DRIFT_MAX,
+};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cluster_time::{CheckedClock, ClusterTime};
+use crate::{
+    cluster_time::{CheckedClock, ClusterTime},
+    configuration::ConfigCell,
+};
 
 /// A peer not heard from for this long, besides its rest, is not live.
 const SILENT_AFTER: Duration = Duration::from_secs(4);
@@ -379,6 +384,27 @@ impl Membership {
         let peers = self.peers.lock();
         let nodes = peers.values().filter(|it| it.is_lately(it.heard) && it.incarnation.0 > 0);
         nodes.filter_map(PeerStatus::clock_now_micros).collect()
+    }
+
+    /// True once another node has shown that `now_micros`, the time of process `me`, is not far ahead. That is also
+    /// true if there is no other node. Until then, the time must leave no trace that outlasts its correction.
+    pub fn confirm_time(
+        &self,
+        config: &ConfigCell,
+        me: &NodeId,
+        now_micros: impl FnOnce() -> u64,
+    ) -> bool {
+        if self.time.is_confirmed.load(Ordering::Relaxed) {
+            return true;
+        }
+        let (current, now_micros) = (config.current(), now_micros());
+        let agrees = |micros: u64| {
+            Duration::from_micros(now_micros.saturating_sub(micros)) <= CLOCK_DRIFT_MAX
+        };
+        let mut others = current.node_ids().filter(|node| *node != me).peekable();
+        let is_confirmed = others.peek().is_none()
+            || others.filter_map(|node| self.clock_micros(node)).any(agrees);
+        self.time.is_confirmed.fetch_or(is_confirmed, Ordering::Relaxed) || is_confirmed
     }
 
     /// True if the node refuses writes, because its clock is far off.

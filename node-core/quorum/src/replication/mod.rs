@@ -270,6 +270,10 @@ impl QuorumClient {
     /// Issues a version that this node never issued before. It is below the ceiling, above which the next start
     /// begins if the clock was set back.
     async fn issue(&self) -> Result<Version, RequestError> {
+        if !self.confirm_time() {
+            // This raises neither the clock nor its ceiling, which would keep all later versions in the future.
+            return Ok(self.clock.just_above(self.clock.peek()));
+        }
         let version = self.clock.next();
         if let Some(ceiling) = self.ceiling.get()
             && ceiling.micros() <= version.micros
@@ -280,6 +284,12 @@ impl QuorumClient {
             })?;
         }
         Ok(version)
+    }
+
+    /// See [`Membership::confirm_time`](crate::membership::Membership::confirm_time).
+    pub(crate) fn confirm_time(&self) -> bool {
+        let client = &self.replica_client;
+        client.membership.confirm_time(&client.config, &client.me, || self.clock.now_micros())
     }
 
     /// Sets how far this process's clock is off the others'. Above half the permitted drift, this

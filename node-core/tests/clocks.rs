@@ -1,0 +1,194 @@
+//! Tests of clusters in which clocks jump, or are wrong from the start.
+
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
+
+use futures::TryStreamExt as _;
+use object_store::path::Path;
+use tako_node_core::{membership::Gossiper, replication::RequestError};
+use tako_types::{PartitionId, Version};
+use tokio::time::sleep;
+
+use crate::common::{
+    Cluster, eventually, get, key,
+    logged::{self, MINUTE},
+    one_bucket, put, write,
+};
+
+const THREE: [&str; 3] = ["n1", "n2", "n3"];
+/// Garbage collection goes by the dates of files, which the store in memory takes from the real clock.
+const CENTURY_MICROS: i64 = 36_500 * 86_400_000_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_goes_back_an_hour_is_replaced_at_once_and_issues_no_versions() {
+    let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
+    let clock = cluster.clock("n1");
+    put(cluster.serving("n1"), "k", "1").await.expect("written");
+    Gossiper::new(cluster.node("n1").serving.clone()).round().await;
+    clock.skew(-3_600_000_000);
+    let refused = put(cluster.serving("n1"), "k", "2").await;
+    assert!(matches!(refused, Err(RequestError::Clock { .. })), "{refused:?}");
+    // Times to live, tokens and relative times go by this.
+    let right = cluster.serving("n2").clock().peek();
+    cluster.serving("n1").clock().check(right).expect("it goes by the others' time");
+    // The same after a restart.
+    cluster.crash("n1").await;
+    cluster.start("n1").await;
+    eventually("it serves", async || {
+        put(cluster.serving("n2"), "other", "v").await.is_ok()
+            && cluster.serving("n2").readiness().is_ok()
+    })
+    .await;
+    eventually("its clock is found out", async || {
+        put(cluster.serving("n1"), "k", "3").await.is_err()
+    })
+    .await;
+    put(cluster.serving("n2"), "k", "4").await.expect("the others serve");
+    assert_eq!(get(cluster.serving("n1"), "k").await.expect("read").as_deref(), Some("4"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_a_day_ahead_issues_no_versions_and_the_others_go_on() {
+    let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
+    let clock = cluster.clock("n1");
+    put(cluster.serving("n1"), "k", "1").await.expect("written");
+    Gossiper::new(cluster.node("n1").serving.clone()).round().await;
+    clock.skew(86_400_000_000);
+    let refused = put(cluster.serving("n1"), "k", "from the future").await;
+    assert!(matches!(refused, Err(RequestError::Clock { .. })), "{refused:?}");
+    put(cluster.serving("n2"), "k", "2").await.expect("the others serve");
+    assert_eq!(get(cluster.serving("n1"), "k").await.expect("read").as_deref(), Some("2"));
+    clock.skew(0);
+    eventually("it serves again", async || put(cluster.serving("n1"), "k", "3").await.is_ok())
+        .await;
+    let written = put(cluster.serving("n1"), "new", "v").await.expect("written");
+    cluster.serving("n2").clock().check(written.version).expect("it is of the present");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_clock_is_ahead_dates_no_step_by_it_and_runs_no_conditional_writes() {
+    let mut cluster = Cluster::started(&logged::config(1, ""), &THREE).await;
+    let wrong = cluster.in_line()[0];
+    Gossiper::new(cluster.node(wrong).serving.clone()).round().await;
+    cluster.clock(wrong).skew(3_600_000_000);
+    let right = cluster.serving(cluster.in_line()[1]);
+    put(right, "k", "v").await.expect("written");
+    cluster.node(wrong).snapshotter.step_here(PartitionId(0)).await.expect("a step");
+    let view = cluster.node(wrong).replica.engine().view(PartitionId(0)).expect("a view");
+    let micros = view.meta.log.as_ref().expect("the step has a date").micros;
+    right.clock().check(Version { micros, origin: 0 }).expect("it is of the present");
+
+    let mut keys = (0..).map(|n| key(&format!("k{n}")));
+    let its_key = keys.find(|key| right.usual_changer_of(key) == Some(wrong.into())).expect("one");
+    for id in THREE {
+        eventually("another node runs the key's conditional writes", async || {
+            cluster.serving(id).changers_of(&its_key).last() == Some(&wrong.into())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_was_ahead_at_the_start_and_is_set_right_issues_versions_of_the_present() {
+    let mut cluster = Cluster::started(&one_bucket(3), &THREE).await;
+    let clock = cluster.clock("n1");
+    cluster.crash("n1").await;
+    clock.skew(86_400_000_000);
+    cluster.start("n1").await;
+    eventually("its clock is found out", async || cluster.serving("n1").check_clock().is_err())
+        .await;
+    clock.skew(0);
+    for name in ["before a restart", "after it"] {
+        eventually("its clock is right", async || cluster.serving("n1").check_clock().is_ok())
+            .await;
+        eventually("it writes", async || put(cluster.serving("n1"), name, "v").await.is_ok()).await;
+        let written = put(cluster.serving("n1"), name, "v").await.expect("written");
+        cluster.serving("n2").clock().check(written.version).expect(name);
+        cluster.crash("n1").await;
+        cluster.start("n1").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_days_ahead_purges_no_value_that_has_not_expired() {
+    // Steps run only on request.
+    let mut cluster = Cluster::started(&one_bucket(3).replace("300ms", "1h"), &THREE).await;
+    let p = key("k").partition(2);
+    let mut expiring = write("k", "kept");
+    (expiring.expires_at_micros, expiring.w) =
+        (cluster.serving("n2").clock().now_micros() + 3_600_000_000, Some(3));
+    cluster.serving("n2").put(&expiring, Duration::from_secs(5)).await.expect("written");
+    cluster.node("n2").snapshotter.step_here(p).await.expect("a step");
+    cluster.covered().await;
+    cluster.clock("n1").skew(3 * 86_400_000_000);
+    eventually("its clock is found out", async || cluster.serving("n1").check_clock().is_err())
+        .await;
+    cluster.node("n1").snapshotter.step_here(p).await.expect("a step");
+    let purged = &cluster.node("n1").snapshotter.metrics().purged;
+    assert_eq!(purged.load(Ordering::Relaxed), 0);
+    assert_eq!(get(cluster.serving("n2"), "k").await.expect("read").as_deref(), Some("kept"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_alone_with_its_clock_ahead_keeps_no_trace_of_it() {
+    let mut cluster = Cluster::logging(&logged::config(1, "")).await;
+    cluster.crash_all().await;
+    cluster.clock("n1").skew(CENTURY_MICROS);
+    cluster.start("n1").await;
+    sleep(MINUTE).await;
+    put(cluster.serving("n1"), "refused", "v").await.expect_err("no quorum");
+    let round = cluster.serving("n1").prepare_change(&key("also refused"), MINUTE).await;
+    assert!(round.is_none());
+    cluster.clock("n1").skew(0);
+    cluster.start_all(&["n2", "n3"]).await;
+    for name in ["before a restart", "after it"] {
+        eventually("it serves", async || cluster.serving("n1").completeness().is_ok()).await;
+        let written = put(cluster.serving("n1"), name, "v").await.expect("written");
+        cluster.serving("n2").clock().check(written.version).expect(name);
+        let promised = cluster.node("n1").replica.engine().highest_promise(PartitionId(0));
+        cluster.serving("n2").clock().check(promised).expect(name);
+        cluster.crash("n1").await;
+        cluster.start("n1").await;
+    }
+}
+
+async fn snapshot_files(cluster: &Cluster) -> BTreeSet<Path> {
+    let all = cluster.store.object_store().list(Some(&Path::from("partitions")));
+    all.map_ok(|object| object.location).try_collect().await.expect("listed")
+}
+
+/// A cluster whose history has several steps, and the files of these.
+async fn with_history() -> (Cluster, BTreeSet<Path>) {
+    let cluster = Cluster::logging(&logged::config(1, "history: 1d\n")).await;
+    for value in ["second", "third"] {
+        cluster.fill("n1", 20, value).await;
+        cluster.node("n1").snapshotter.step_here(PartitionId(0)).await.expect("a step");
+    }
+    let files = snapshot_files(&cluster).await;
+    assert!(!files.is_empty());
+    (cluster, files)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_alone_with_its_clock_ahead_deletes_no_history() {
+    let (mut cluster, files) = with_history().await;
+    cluster.crash_all().await;
+    cluster.clock("n1").skew(CENTURY_MICROS);
+    cluster.start("n1").await;
+    sleep(MINUTE).await;
+    cluster.node("n1").snapshotter.step_here(PartitionId(0)).await.expect("a step");
+    sleep(MINUTE).await;
+    assert_eq!(files.difference(&snapshot_files(&cluster).await).next(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn clocks_that_jump_ahead_together_delete_no_history() {
+    let (mut cluster, files) = with_history().await;
+    THREE.iter().for_each(|node| cluster.clock(node).skew(CENTURY_MICROS));
+    for value in ["fourth", "fifth"] {
+        sleep(MINUTE).await;
+        cluster.fill("n1", 20, value).await;
+        cluster.node("n1").snapshotter.step_here(PartitionId(0)).await.expect("a step");
+    }
+    sleep(MINUTE).await;
+    assert_eq!(files.difference(&snapshot_files(&cluster).await).next(), None);
+}
