@@ -45,7 +45,7 @@ python_tool() { # NAME PROGRAM PACKAGE
     place=$(realpath target/tools)/$1
     [[ ! -x $place/bin/$2 ]] || return 0
     python3 -m venv "$place"
-    "$place/bin/python" -m pip install --quiet --disable-pip-version-check "$3"
+    "$place/bin/python" -m pip install --quiet --disable-pip-version-check -c .ci/constraints.txt "$3"
 }
 
 # Path of the optimized simulator. Its name has a checksum of the compiler and all its sources, so clones
