@@ -74,6 +74,23 @@ async fn a_file_that_was_uploaded_comes_back_with_its_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_wrong_clock_takes_an_upload() {
+    let mut place = Place::started(&configuration(3), GatewayOptions::default()).await;
+    let wrong = std::mem::take(&mut place.clock);
+    place.start("n2").await;
+    place.start("n3").await;
+    place.ready().await;
+    ok(&place, "one", "CREATE TABLE t AS SELECT randomblob(1000000) AS x").await;
+    let file = place.get("/segments/one").await;
+    wrong.skew(Duration::from_secs(3_600));
+    eventually("its clock is found out", async || place.nodes[0].serving.check_clock().is_err())
+        .await;
+    let uploaded = place.put("/segments/two", &file.body).await;
+    assert_eq!(uploaded.status, 200, "{}", uploaded.text());
+    assert_eq!(ok(&place, "two", "SELECT length(x) FROM t").await["rows"], json!([[1_000_000]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn scripts_that_are_wrong_or_forbidden_change_nothing_and_say_why() {
     let place = Place::one().await;
     ok(&place, "s", "CREATE TABLE t (x PRIMARY KEY)").await;

@@ -116,9 +116,13 @@ async fn write_part(
     let mut reason = String::new();
     for _ in 0..PART_TRIES {
         let number = id.new_part();
-        let key = id.part_key(number);
-        let value = Some(value.clone());
-        match write_flagged(client, &key, Condition::Absent, value, flags).await? {
+        let change = change(&id.part_key(number), Condition::Absent, Some(value.clone()), flags);
+        let outcome = match client.check_clock() {
+            Ok(()) => client.change_from_here(&change, deadline(client)).await?,
+            // Any process takes uploads, so one with a wrong clock must leave the versions to a replica.
+            Err(_) => Box::pin(client.change_with_retries(&change, deadline(client))).await?,
+        };
+        match outcome {
             ChangeOutcome::Done { .. } => return Ok(number),
             // It may be there or not; no head names it. So take another number.
             ChangeOutcome::Unknown { reason: why } => reason = why,
@@ -164,17 +168,7 @@ pub(crate) async fn write(
     condition: Condition,
     value: Option<Bytes>,
 ) -> Result<ChangeOutcome, SegmentError> {
-    write_flagged(client, key, condition, value, 0).await
-}
-
-async fn write_flagged(
-    client: &QuorumClient,
-    key: &StoredKey,
-    condition: Condition,
-    value: Option<Bytes>,
-    flags: u32,
-) -> Result<ChangeOutcome, SegmentError> {
-    let change = change(key, condition, value, flags);
+    let change = change(key, condition, value, 0);
     Ok(client.change_from_here(&change, deadline(client)).await?)
 }
 
