@@ -131,7 +131,10 @@ impl Sweep<'_> {
 
     /// True if the writer started so lately that it has no old object.
     fn is_young(&mut self, writer: &str) -> bool {
-        let started = started_micros(writer).filter(|micros| self.before_micros <= *micros);
+        // A writer whose clock was far ahead at its start may be of any age.
+        let latest = self.now_micros.saturating_add(HOUR_MICROS);
+        let started =
+            started_micros(writer).filter(|it| (self.before_micros..=latest).contains(it));
         started.inspect(|micros| self.look_again(*micros)).is_some()
     }
 

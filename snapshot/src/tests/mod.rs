@@ -23,6 +23,7 @@ mod room;
 mod scrub;
 mod steps;
 mod stores;
+mod sweeps;
 
 use std::{
     sync::{
