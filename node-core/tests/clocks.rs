@@ -10,13 +10,15 @@ use tokio::time::sleep;
 
 use crate::common::{
     Cluster, eventually, get, key,
-    logged::{self, MINUTE},
+    logged::{self, INTERVAL, MINUTE},
     one_bucket, put, write,
 };
 
 const THREE: [&str; 3] = ["n1", "n2", "n3"];
 /// Garbage collection goes by the dates of files, which the store in memory takes from the real clock.
 const CENTURY_MICROS: i64 = 36_500 * 86_400_000_000;
+/// Longer than the history.
+const DAYS_MICROS: i64 = 3 * 86_400_000_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_goes_back_an_hour_is_replaced_at_once_and_issues_no_versions() {
@@ -73,8 +75,7 @@ async fn a_node_whose_clock_is_ahead_dates_no_step_by_it_and_runs_no_conditional
     let right = cluster.serving(cluster.in_line()[1]);
     put(right, "k", "v").await.expect("written");
     cluster.node(wrong).snapshotter.step_here(PartitionId(0)).await.expect("a step");
-    let view = cluster.node(wrong).replica.engine().view(PartitionId(0)).expect("a view");
-    let micros = view.meta.log.as_ref().expect("the step has a date").micros;
+    let micros = date_of_step(&cluster, wrong);
     right.clock().check(Version { micros, origin: 0 }).expect("it is of the present");
 
     let mut keys = (0..).map(|n| key(&format!("k{n}")));
@@ -191,4 +192,67 @@ async fn clocks_that_jump_ahead_together_delete_no_history() {
     }
     sleep(MINUTE).await;
     assert_eq!(files.difference(&snapshot_files(&cluster).await).next(), None);
+}
+
+/// The date of the newest step of partition 0 that a node knows.
+fn date_of_step(cluster: &Cluster, node: &str) -> u64 {
+    let view = cluster.node(node).replica.engine().view(PartitionId(0)).expect("a view");
+    view.meta.log.as_ref().expect("the step has a date").micros
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_only_other_node() {
+    for skew in [-DAYS_MICROS, DAYS_MICROS, -50_000_000] {
+        let mut cluster = Cluster::logging(&logged::config(1, "history: 1d\n")).await;
+        let mut expiring = write("expired", "v");
+        expiring.expires_at_micros = cluster.serving("n1").clock().now_micros() + 1_000_000;
+        cluster.serving("n1").put(&expiring, MINUTE).await.expect("written");
+        cluster.crash("n2").await;
+        cluster.crash("n3").await;
+        cluster.clock("n3").skew(skew);
+        cluster.start("n3").await;
+        sleep(INTERVAL).await;
+
+        let refused = put(cluster.serving("n3"), "k", "v").await;
+        assert!(matches!(refused, Err(RequestError::Clock { .. })), "{skew}: {refused:?}");
+        assert_eq!(get(cluster.serving("n3"), "expired").await.expect("read"), None, "{skew}");
+        // By a clock that is ahead, each plain write comes too late. The machine may have been suspended.
+        assert_eq!(put(cluster.serving("n1"), "k", "v").await.is_ok(), skew < 0, "{skew}");
+        assert!(cluster.serving("n1").prepare_change(&key("other"), MINUTE).await.is_some());
+        cluster.node("n3").snapshotter.step_here(PartitionId(0)).await.expect("a step");
+        let apart =
+            date_of_step(&cluster, "n3").abs_diff(cluster.serving("n1").clock().now_micros());
+        assert!(Duration::from_micros(apart) < INTERVAL, "{skew}: {apart}");
+        cluster.crash_all().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_nodes_that_start_with_different_clocks_refuse_writes_until_a_third_decides() {
+    let mut cluster = Cluster::logging(&logged::config(1, "")).await;
+    cluster.crash_all().await;
+    cluster.clock("n3").skew(-DAYS_MICROS);
+    cluster.start("n1").await;
+    cluster.start("n3").await;
+    sleep(INTERVAL).await;
+    for node in ["n1", "n3"] {
+        let refused = put(cluster.serving(node), "k", "v").await;
+        assert!(matches!(refused, Err(RequestError::Clock { .. })), "{node}: {refused:?}");
+    }
+    cluster.start("n2").await;
+    sleep(INTERVAL).await;
+    put(cluster.serving("n1"), "k", "v").await.expect("its clock is the right one");
+    cluster.serving("n3").check_clock().expect_err("its clock is the wrong one");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_alone_with_its_clock_behind_dates_no_step_before_its_writes() {
+    let (mut cluster, _) = with_history().await;
+    sleep(2 * MINUTE).await;
+    let written = put(cluster.serving("n1"), "k", "v").await.expect("written");
+    cluster.crash_all().await;
+    cluster.clock("n1").skew(-DAYS_MICROS);
+    cluster.start("n1").await;
+    cluster.node("n1").snapshotter.step_here(PartitionId(0)).await.expect("a step");
+    assert!(written.version.micros <= date_of_step(&cluster, "n1"));
 }

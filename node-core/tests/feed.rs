@@ -283,6 +283,21 @@ async fn a_cursor_survives_restarts_and_one_disk_but_not_the_loss_of_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cursor_survives_the_step_of_a_node_that_starts_alone() {
+    let mut cluster = started("1d").await;
+    let mut cursor = watch(&cluster, "n1", None).await.cursor();
+    store_at(&cluster, &THREE, "k1").await;
+    cluster.crash_all().await;
+    cluster.start("n3").await;
+    step(&cluster, "n3").await;
+    cluster.start_all(&["n1", "n2"]).await;
+    eventually("all serve", async || cluster.serving("n3").completeness().is_ok()).await;
+    store_at(&cluster, &THREE, "k2").await;
+    step(&cluster, "n3").await;
+    assert_eq!(after(&cluster, "n1", &mut cursor).await, ["k1", "k2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cursor_survives_one_lost_disk_while_another_node_is_slow_to_start() {
     let mut cluster = started("1d").await;
     let mut cursor = watch(&cluster, "n1", None).await.cursor();

@@ -25,6 +25,8 @@ use crate::{
 const KEYS: u8 = b'k';
 const TIME: u8 = b't';
 const FORMAT: u8 = 1;
+/// The stored time of a step that had none.
+const UNDATED: u64 = 0;
 const BLOCK_KEYS_MAX: usize = 256;
 const BLOCK_BYTES_MAX: usize = 32 << 10;
 /// Blocks that are read at once.
@@ -52,8 +54,9 @@ pub struct StepChanges {
     pub folders: Vec<u64>,
     /// The keys.
     pub keys: Vec<Changed>,
-    /// The time, in microseconds since the Unix epoch.
-    pub now_micros: u64,
+    /// The time, in microseconds since the Unix epoch. Without it, the step deletes no rows, and its own stay as long as
+    /// those of the next step that has a time.
+    pub now_micros: Option<u64>,
     /// Time for which rows are kept.
     pub keep: Duration,
     /// The last step after which acknowledged writes may have been lost.
@@ -65,7 +68,7 @@ pub struct StepChanges {
 pub(crate) struct State {
     floor: StepNumber,
     last: StepNumber,
-    /// The time of the oldest step that has rows; `u64::MAX` if none has.
+    /// The time of the oldest step that has rows and a time; `u64::MAX` if there is none.
     oldest_micros: u64,
     lost_after: Option<StepNumber>,
 }
@@ -209,7 +212,8 @@ pub(crate) async fn write(
         state.floor = previous;
     }
     let ago = |time: Duration| {
-        changes.now_micros.saturating_sub(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+        let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        changes.now_micros.map_or(0, |now| now.saturating_sub(micros))
     };
     if state.oldest_micros < ago(changes.keep.saturating_add(changes.keep / LATE_PART)) {
         expire(db, batch, &mut state, (ago(changes.keep), EXPIRED_STEPS_MAX)).await?;
@@ -217,10 +221,10 @@ pub(crate) async fn write(
     let blocks = blocks_of(&changes);
     if !blocks.is_empty() {
         let mut time = BytesMut::from(&[FORMAT][..]);
-        time.put_u64(changes.now_micros);
+        time.put_u64(changes.now_micros.unwrap_or(UNDATED));
         time.put_u32(blocks.len() as u32);
         batch.put_bytes(step_key(TIME, step).freeze(), time.freeze());
-        state.oldest_micros = state.oldest_micros.min(changes.now_micros);
+        state.oldest_micros = state.oldest_micros.min(changes.now_micros.unwrap_or(u64::MAX));
     }
     for (number, block) in (0..).zip(blocks) {
         batch.put_bytes(block_key(step, number), block.freeze());
@@ -252,7 +256,7 @@ fn blocks_of(changes: &StepChanges) -> Vec<BytesMut> {
     blocks
 }
 
-/// Deletes the rows of the oldest steps, as far as they are older than `before_micros`.
+/// Deletes the rows of the oldest steps, as far as they are older than `before_micros`. `u64::MAX` deletes all.
 async fn expire(
     db: &Db,
     batch: &mut WriteBatch,
@@ -260,17 +264,24 @@ async fn expire(
     (before_micros, steps_max): (u64, usize),
 ) -> Result<(), SnapshotError> {
     let mut times = db.scan(first_of(TIME)..first_of(TIME + 1)).await?;
-    let mut deleted = 0;
+    let (mut deleted, mut waiting) = (0, Vec::new());
     while let Some(row) = times.next().await? {
         let (step, micros, blocks) = time_of(&row.key, &row.value).ok_or_else(damaged)?;
-        if before_micros <= micros || deleted == steps_max {
+        waiting.push((step, blocks));
+        // Only a later step shows that this one is old.
+        if micros == UNDATED && before_micros < u64::MAX {
+            continue;
+        }
+        if before_micros <= micros || steps_max <= deleted {
             state.oldest_micros = micros;
             return Ok(());
         }
-        (0..blocks).for_each(|number| batch.delete(block_key(step, number)));
-        batch.delete(row.key);
-        state.floor = state.floor.max(step);
-        deleted += 1;
+        for (step, blocks) in waiting.drain(..) {
+            (0..blocks).for_each(|number| batch.delete(block_key(step, number)));
+            batch.delete(step_key(TIME, step));
+            state.floor = state.floor.max(step);
+            deleted += 1;
+        }
     }
     state.oldest_micros = u64::MAX;
     Ok(())

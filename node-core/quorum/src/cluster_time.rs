@@ -1,7 +1,9 @@
 //! Judges this process's clock by those of the nodes, and replaces it while it is far off.
 //!
-//! Invariant: a clock that jumps is found out by its next reading, not by the next gossip. For that, the steady
-//! clock carries on the time on which the nodes last agreed.
+//! Invariants:
+//! - A clock that jumps is found out by its next reading, not by the next gossip. For that, the steady clock carries on
+//!   the time on which the nodes last agreed.
+//! - A clock never wins against another by itself. Without a third clock or an agreed time, both count as wrong.
 
 use std::{
     sync::{
@@ -25,6 +27,10 @@ pub(crate) struct ClusterTime {
     at_start_micros: AtomicU64,
     /// The distance of this process's clock from it, at the last comparison.
     offset_micros: AtomicU64,
+    /// True once a comparison had at least three clocks.
+    has_voted: AtomicBool,
+    /// True once this process was the only node, whose clock is the cluster's.
+    was_alone: AtomicBool,
     /// See [`Membership::confirm_time`](crate::membership::Membership::confirm_time).
     pub(crate) is_confirmed: AtomicBool,
 }
@@ -35,6 +41,8 @@ impl Default for ClusterTime {
             start: Instant::now(),
             at_start_micros: 0.into(),
             offset_micros: 0.into(),
+            has_voted: false.into(),
+            was_alone: false.into(),
             is_confirmed: false.into(),
         }
     }
@@ -42,11 +50,18 @@ impl Default for ClusterTime {
 
 impl ClusterTime {
     /// Takes the median of the nodes' clocks and of the time so far. Of two middle ones, that nearer to `own` counts.
-    pub(crate) fn compare(&self, own: u64, mut clocks: Vec<u64>) {
-        let so_far = self.now();
+    /// `told` is the agreed time by another node's report, for a process that knows none yet.
+    pub(crate) fn compare(&self, own: u64, mut clocks: Vec<u64>, told: Option<u64>) {
+        // A time that came from one other node must not count twice against this clock and a third.
+        let is_first_vote = 2 <= clocks.len() && !self.has_voted.swap(true, Ordering::Relaxed);
+        let so_far = if is_first_vote { None } else { self.agreed(own).or(told) };
         // The clock may be wrong from the start. Its time must not be carried on after it is set right.
-        if clocks.is_empty() && so_far.is_none() {
-            return;
+        match (so_far, &clocks[..]) {
+            (None, []) => return self.offset_micros.store(0, Ordering::Relaxed),
+            (None, [other]) if OFFSET_MAX < Duration::from_micros(own.abs_diff(*other)) => {
+                return self.offset_micros.store(own.abs_diff(*other), Ordering::Relaxed);
+            }
+            _ => {}
         }
         clocks.push(so_far.unwrap_or(own));
         clocks.sort_unstable();
@@ -63,6 +78,12 @@ impl ClusterTime {
     /// Trusts this process's clock, because the cluster has no other.
     pub(crate) fn forget(&self) {
         self.set(0, 0);
+        self.was_alone.store(true, Ordering::Relaxed);
+    }
+
+    /// The cluster's time while this process's clock shows `own`; `None` if nothing but that clock tells it.
+    pub(crate) fn agreed(&self, own: u64) -> Option<u64> {
+        self.now().or(self.was_alone.load(Ordering::Relaxed).then_some(own))
     }
 
     /// How far the clock that shows `own` is off, if that is too far.
@@ -123,12 +144,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_node_with_a_wrong_clock_does_not_move_the_median() {
         let time = ClusterTime::default();
-        time.compare(NOW, vec![NOW + DAY]);
+        time.compare(NOW, vec![NOW + DAY, NOW + 10], None);
         assert_eq!(time.fault(NOW), None);
-        time.compare(NOW, vec![NOW + DAY, NOW + 10]);
+        time.compare(NOW, vec![NOW + DAY], None);
         assert_eq!(time.fault(NOW), None);
         // All others agree, so this process's clock is wrong.
-        time.compare(NOW, vec![NOW + DAY, NOW + DAY]);
+        time.compare(NOW, vec![NOW + DAY, NOW + DAY], None);
         assert_eq!(time.fault(NOW), OFF);
     }
 
@@ -137,12 +158,12 @@ mod tests {
         let right = NOW + DAY;
         for wrong in [right + DAY, right - DAY] {
             let time = ClusterTime::default();
-            time.compare(NOW, vec![NOW, NOW]);
+            time.compare(NOW, vec![NOW, NOW], None);
             tokio::time::advance(Duration::from_micros(DAY)).await;
             assert_eq!((time.fault(right), time.limit(right + 5)), (None, right + 5));
             assert_eq!((time.fault(wrong), time.limit(wrong)), (OFF, right));
             for others in [vec![right, right], vec![right], Vec::new()] {
-                time.compare(wrong, others);
+                time.compare(wrong, others, None);
                 assert_eq!((time.fault(wrong), time.limit(wrong)), (OFF, right));
             }
         }
@@ -151,17 +172,43 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_is_set_before_any_other_is_heard_counts_at_once() {
         let time = ClusterTime::default();
-        time.compare(NOW + DAY, Vec::new());
+        time.compare(NOW + DAY, Vec::new(), None);
         assert_eq!((time.fault(NOW), time.limit(NOW)), (None, NOW));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_jump_counts_if_the_other_clocks_share_it_or_the_cluster_has_none() {
         let time = ClusterTime::default();
-        time.compare(NOW, vec![NOW]);
-        time.compare(NOW + DAY, vec![NOW + DAY]);
+        time.compare(NOW, vec![NOW], None);
+        time.compare(NOW + DAY, vec![NOW + DAY], None);
         assert_eq!(time.fault(NOW + DAY), None);
         time.forget();
         assert_eq!((time.fault(NOW + 2 * DAY), time.limit(NOW + 2 * DAY)), (None, NOW + 2 * DAY));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn of_two_different_clocks_neither_counts_until_one_is_set() {
+        let time = ClusterTime::default();
+        time.compare(NOW - DAY, vec![NOW], None);
+        assert_eq!((time.fault(NOW - DAY), time.agreed(NOW - DAY)), (OFF, None));
+        time.compare(NOW, vec![NOW], None);
+        assert_eq!((time.fault(NOW), time.agreed(NOW)), (None, Some(NOW)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_that_one_node_tells_counts_until_there_are_three_clocks() {
+        let (time, wrong) = (ClusterTime::default(), NOW + DAY);
+        time.compare(NOW, vec![wrong], Some(wrong));
+        assert_eq!((time.fault(NOW), time.limit(NOW)), (OFF, wrong));
+        time.compare(NOW, vec![wrong, NOW], Some(wrong));
+        assert_eq!((time.fault(NOW), time.limit(NOW)), (None, NOW));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_joins_with_a_wrong_clock_does_not_stop_the_only_one() {
+        let time = ClusterTime::default();
+        time.forget();
+        time.compare(NOW, vec![NOW + DAY], None);
+        assert_eq!(time.fault(NOW), None);
     }
 }

@@ -76,6 +76,7 @@ impl Replica {
             incarnation: self.engine.incarnation(),
             state: self.state(),
             clock_micros,
+            agreed_micros: self.membership.agreed_micros(clock_micros),
             epoch: current.epoch,
             // KiB that wait for the journal.
             load: u32::try_from(self.engine.journal().queued_bytes() >> 10).unwrap_or(u32::MAX),

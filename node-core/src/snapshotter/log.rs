@@ -239,6 +239,7 @@ impl Snapshotter {
     pub(super) fn mark(
         &self,
         p: PartitionId,
+        base: &Meta,
         gathered: &Gathered,
         is_done: bool,
     ) -> Option<LogMark> {
@@ -246,6 +247,8 @@ impl Snapshotter {
         let (holders, interval) =
             (&current.placement(p).holders, current.config.cluster.snapshot.interval);
         let is_well = is_done
+            // Flushes are dated by the clock alone.
+            && self.knows_the_time()
             && current.migration.is_none()
             && gathered.pulled.len() == holders.len()
             && holders.iter().all(|node| gathered.pulled.get(node).is_some_and(|it| it.is_whole));
@@ -258,7 +261,7 @@ impl Snapshotter {
         }
         self.marks_steps().then(|| LogMark {
             writer: self.log.writer.clone(),
-            micros: self.engine.clock().now_micros(),
+            micros: self.date_of_step(base, gathered),
             objects: first..first + count,
             nodes: gathered.pulled.keys().filter(|_| step_interval.is_some()).cloned().collect(),
         })

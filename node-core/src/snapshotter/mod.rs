@@ -12,6 +12,7 @@
 mod announce;
 mod base;
 mod census;
+mod dates;
 mod erasure;
 mod flush;
 mod follow;

@@ -320,7 +320,7 @@ impl Snapshotter {
         let grace = self.replica_client.config.current().config.cluster.tombstone_grace;
         let now = self.engine.clock().now_micros();
         let changes = changes_kept.map(|keep| StepChanges {
-            now_micros: self.replica_client.passed_micros(now),
+            now_micros: self.date_of_changes(now),
             keep,
             lost_after: self.engine.lost_after(p),
             ..plan::changes(gathered, &records)
@@ -329,7 +329,7 @@ impl Snapshotter {
         let is_done = is_done && self.has_begun_log().await;
         let mut input = plan::step_input(base, coverage, records, due, grace, now);
         (input.changes, input.log, input.history) =
-            (changes, self.mark(p, gathered, is_done), history);
+            (changes, self.mark(p, base, gathered, is_done), history);
         input
     }
 

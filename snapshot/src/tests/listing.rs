@@ -143,7 +143,7 @@ async fn change_rows_expire_and_a_step_without_them_removes_all() {
         let changes = seconds.map(|seconds| crate::StepChanges {
             folders: vec![7],
             keys: (0..300).map(changed).collect(),
-            now_micros: seconds * 1_000_000,
+            now_micros: (0 < seconds).then_some(seconds * 1_000_000),
             keep: std::time::Duration::from_secs(80),
             lost_after: None,
         });
@@ -165,4 +165,10 @@ async fn change_rows_expire_and_a_step_without_them_removes_all() {
     assert_eq!(take(Some(200)).await, (vec![None, Some(4), Some(2)], 7));
     assert_eq!(take(None).await, (vec![None; 4], 0));
     assert_eq!(take(Some(210)).await, (vec![None, None, None, None, Some(2)], 4));
+    // A step without a time expires with the next one that has a time.
+    assert_eq!(take(Some(0)).await.0[4..], [Some(4), Some(2)]);
+    assert_eq!(take(Some(400)).await.0[4..], [None, Some(4), Some(2)]);
+    assert_eq!(take(Some(500)).await.0[4..], [None, None, None, Some(2)]);
+    assert_eq!(take(Some(0)).await.1, 7);
+    assert_eq!(take(None).await.1, 0);
 }

@@ -2859,6 +2859,7 @@ impl<'a> GossipMessage<'a> {
   pub const VT_BILL_CENTS: ::flatbuffers::VOffsetT = 46;
   pub const VT_SAFETY: ::flatbuffers::VOffsetT = 48;
   pub const VT_MASTER: ::flatbuffers::VOffsetT = 50;
+  pub const VT_AGREED_MICROS: ::flatbuffers::VOffsetT = 52;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2870,6 +2871,7 @@ impl<'a> GossipMessage<'a> {
     args: &'args GossipMessageArgs<'args>
   ) -> ::flatbuffers::WIPOffset<GossipMessage<'bldr>> {
     let mut builder = GossipMessageBuilder::new(_fbb);
+    builder.add_agreed_micros(args.agreed_micros);
     builder.add_known_digest(args.known_digest);
     builder.add_epoch_number(args.epoch_number);
     builder.add_clock_micros(args.clock_micros);
@@ -3066,6 +3068,13 @@ impl<'a> GossipMessage<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u8>(GossipMessage::VT_MASTER, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn agreed_micros(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(GossipMessage::VT_AGREED_MICROS, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for GossipMessage<'_> {
@@ -3098,6 +3107,7 @@ impl ::flatbuffers::Verifiable for GossipMessage<'_> {
      .visit_field::<u32>("bill_cents", Self::VT_BILL_CENTS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<SafetyReport>>("safety", Self::VT_SAFETY, false)?
      .visit_field::<u8>("master", Self::VT_MASTER, false)?
+     .visit_field::<u64>("agreed_micros", Self::VT_AGREED_MICROS, false)?
      .finish();
     Ok(())
   }
@@ -3127,6 +3137,7 @@ pub struct GossipMessageArgs<'a> {
     pub bill_cents: u32,
     pub safety: Option<::flatbuffers::WIPOffset<SafetyReport<'a>>>,
     pub master: u8,
+    pub agreed_micros: u64,
 }
 impl<'a> Default for GossipMessageArgs<'a> {
   #[inline]
@@ -3156,6 +3167,7 @@ impl<'a> Default for GossipMessageArgs<'a> {
       bill_cents: 0,
       safety: None,
       master: 0,
+      agreed_micros: 0,
     }
   }
 }
@@ -3262,6 +3274,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> GossipMessageBuilder<'a, 'b, 
     self.fbb_.push_slot::<u8>(GossipMessage::VT_MASTER, master, 0);
   }
   #[inline]
+  pub fn add_agreed_micros(&mut self, agreed_micros: u64) {
+    self.fbb_.push_slot::<u64>(GossipMessage::VT_AGREED_MICROS, agreed_micros, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> GossipMessageBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     GossipMessageBuilder {
@@ -3312,6 +3328,7 @@ impl ::core::fmt::Debug for GossipMessage<'_> {
       ds.field("bill_cents", &self.bill_cents());
       ds.field("safety", &self.safety());
       ds.field("master", &self.master());
+      ds.field("agreed_micros", &self.agreed_micros());
       ds.finish()
   }
 }

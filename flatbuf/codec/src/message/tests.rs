@@ -51,6 +51,7 @@ fn gossip() -> GossipState {
         brief: None,
         bill_cents: None,
         reaches_master: None,
+        agreed_micros: None,
         safety: None,
     }
 }
@@ -86,7 +87,7 @@ fn gossip_with_safety() -> GossipState {
 
 fn brief_gossip() -> GossipState {
     let brief = Brief { known_digest: 21, unreached: vec![NodeId::new("n3")] };
-    GossipState { known: Vec::new(), brief: Some(brief), ..gossip() }
+    GossipState { known: Vec::new(), brief: Some(Box::new(brief)), ..gossip() }
 }
 
 fn step(missed: Option<Vec<u64>>) -> StepAnnouncement {
@@ -216,6 +217,7 @@ fn requests() -> Vec<(&'static str, Request)> {
         ("gossip-stepping", Request::Gossip(gossip_during_a_step())),
         ("gossip-faults", Request::Gossip(gossip_with_faults())),
         ("gossip-safety", Request::Gossip(gossip_with_safety())),
+        ("gossip-agreed", Request::Gossip(GossipState { agreed_micros: Some(18), ..gossip() })),
         ("gossip-brief", Request::Gossip(brief_gossip())),
         ("gossip-heard", Request::Gossip(gossip_of_the_living())),
         ("step", Request::Step(step(Some(vec![1, u64::MAX])))),

@@ -117,7 +117,9 @@ impl Gossiper {
         if client.config.current().node_ids().all(|node| client.is_local(node)) {
             time.forget();
         } else {
-            time.compare(self.serving.clock().machine_micros(), client.membership.clocks_micros());
+            let (clocks, told) =
+                (client.membership.clocks_micros(), client.membership.told_micros());
+            time.compare(self.serving.clock().machine_micros(), clocks, told);
         }
         self.serving.confirm_time();
     }
@@ -212,9 +214,10 @@ impl Gossiper {
             http_port: self.replica_client.http_port(),
             disk_fault: None,
             store_fault: None,
-            brief: Some(self.replica_client.membership.brief()),
+            brief: Some(Box::new(self.replica_client.membership.brief())),
             bill_cents: None,
             reaches_master: None,
+            agreed_micros: None,
             safety: None,
         }
     }

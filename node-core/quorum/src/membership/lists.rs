@@ -118,7 +118,7 @@ impl Membership {
             brief.unreached = self.unreached(current);
             brief.unreached.retain(|node| *node != state.node);
         }
-        state.brief = Some(brief);
+        state.brief = Some(Box::new(brief));
     }
 
     /// The nodes of a configuration that have not answered lately. Each message needs them, so this walks both sorted

@@ -70,6 +70,8 @@ pub struct PeerStatus {
     gossiped: Option<Instant>,
     /// Its clock in that answer. Its own calls may have waited for long, so their times are not used.
     answered_micros: u64,
+    /// The agreed time in that answer.
+    agreed_micros: Option<u64>,
     /// Time for which gossip skips it after that; zero if each round calls it.
     rest: Duration,
     /// When it last answered a call that a client waited for.
@@ -102,8 +104,13 @@ impl PeerStatus {
 
     /// The present time on its clock, judged by its last answer.
     fn clock_now_micros(&self) -> Option<u64> {
+        self.carry_on(self.answered_micros)
+    }
+
+    /// Adds the time since its last answer to a time in that answer.
+    fn carry_on(&self, micros: u64) -> Option<u64> {
         let since = u64::try_from(self.gossiped?.elapsed().as_micros()).ok()?;
-        Some(self.answered_micros.saturating_add(since))
+        Some(micros.saturating_add(since))
     }
 
     /// True if it was heard of lately, and few calls to it have failed in a row.
@@ -153,7 +160,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The clock for a process with this membership: the machine's, unless that is far ahead of the nodes'.
+    /// The clock for a process with this membership: the machine's, unless that is far from the nodes'.
     pub fn checked_clock(&self, machine: Arc<dyn Clock>) -> Arc<dyn Clock> {
         Arc::new(CheckedClock { machine, cluster: self.time.clone() })
     }
@@ -189,6 +196,8 @@ impl Membership {
         let gossiped = offset_micros.map(|_| now).or(old.and_then(|peer| peer.gossiped));
         let answered = offset_micros.map(|_| state.clock_micros);
         let answered_micros = answered.or(old.map(|peer| peer.answered_micros)).unwrap_or_default();
+        let agreed = offset_micros.map(|_| state.agreed_micros);
+        let agreed_micros = agreed.or(old.map(|peer| peer.agreed_micros)).flatten();
         let (rest, used) = old.map(|peer| (peer.rest, peer.used)).unwrap_or_default();
         let is_doubted = offset_micros.is_none() && old.is_some_and(|peer| peer.is_doubted);
         let running = old.filter(|peer| peer.is_lately(peer.heard) && peer.state == state.state);
@@ -212,6 +221,7 @@ impl Membership {
                 reader,
                 gossiped,
                 answered_micros,
+                agreed_micros,
                 rest,
                 used,
                 is_doubted,
@@ -384,6 +394,19 @@ impl Membership {
         let peers = self.peers.lock();
         let nodes = peers.values().filter(|it| it.is_lately(it.heard) && it.incarnation.0 > 0);
         nodes.filter_map(PeerStatus::clock_now_micros).collect()
+    }
+
+    /// The agreed time by the report of a node that was heard lately.
+    pub(crate) fn told_micros(&self) -> Option<u64> {
+        let peers = self.peers.lock();
+        let mut nodes = peers.values().filter(|it| it.is_lately(it.heard));
+        nodes.find_map(|it| it.carry_on(it.agreed_micros?))
+    }
+
+    /// The time on which the nodes agree, while this machine's clock shows `own_micros`. It is `None` from the start of a
+    /// process until other clocks have confirmed or outvoted its own.
+    pub fn agreed_micros(&self, own_micros: u64) -> Option<u64> {
+        self.time.agreed(own_micros)
     }
 
     /// True once another node has shown that `now_micros`, the time of process `me`, is not far ahead. That is also

@@ -44,6 +44,8 @@ pub struct GossipState {
     pub state: NodeState,
     /// Its wall clock, microseconds since the Unix epoch.
     pub clock_micros: u64,
+    /// The time on which the nodes agree, if it knows one. Proxies and older releases send none.
+    pub agreed_micros: Option<u64>,
     /// The epoch of its configuration.
     pub epoch: Epoch,
     /// Requests in progress.
@@ -61,7 +63,7 @@ pub struct GossipState {
     /// The reason why its requests to the object store fail. Older releases send none.
     pub store_fault: Option<String>,
     /// The short forms of `known` and `heard`, which may then be empty. Older releases send none.
-    pub brief: Option<Brief>,
+    pub brief: Option<Box<Brief>>,
     /// The price of a month of its requests to the object store, at their recent rate.
     pub bill_cents: Option<u32>,
     /// Its report on the safety of the data. Proxies and older releases send none.

@@ -106,6 +106,7 @@ impl Scene {
                 brief: None,
                 bill_cents: None,
                 reaches_master: None,
+                agreed_micros: None,
                 safety: None,
             };
             self.serving.replica_client.membership.on_gossip(state, None);
