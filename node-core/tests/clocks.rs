@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use futures::TryStreamExt as _;
 use object_store::path::Path;
-use tako_node_core::{membership::Gossiper, replication::RequestError};
+use tako_node_core::{
+    membership::Gossiper,
+    replication::{RequestError, Write},
+};
 use tako_types::{PartitionId, Version};
 use tokio::time::sleep;
 
@@ -137,6 +140,8 @@ async fn a_node_that_starts_alone_with_its_clock_ahead_keeps_no_trace_of_it() {
     cluster.start("n1").await;
     sleep(MINUTE).await;
     put(cluster.serving("n1"), "refused", "v").await.expect_err("no quorum");
+    let alone = Write { w: Some(1), ..write("alone", "v") };
+    cluster.serving("n1").put(&alone, MINUTE).await.expect("one replica suffices");
     let round = cluster.serving("n1").prepare_change(&key("also refused"), MINUTE).await;
     assert!(round.is_none());
     cluster.clock("n1").skew(0);
@@ -255,4 +260,24 @@ async fn a_node_that_starts_alone_with_its_clock_behind_dates_no_step_before_its
     cluster.start("n1").await;
     cluster.node("n1").snapshotter.step_here(PartitionId(0)).await.expect("a step");
     assert!(written.version.micros <= date_of_step(&cluster, "n1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_waits_for_the_other_nodes_is_not_dated_by_a_wrong_clock() {
+    for skew in [0, -600_000_000, DAYS_MICROS] {
+        let mut cluster = Cluster::logging(&logged::config(1, "")).await;
+        cluster.crash_all().await;
+        cluster.clock("n3").skew(skew);
+        cluster.start("n3").await;
+        sleep(INTERVAL).await;
+        let (serving, waiting) = (cluster.node("n3").serving.clone(), write("new", "v"));
+        let (written, ()) = tokio::join!(serving.put_with_retries(&waiting, MINUTE), async {
+            sleep(Duration::from_secs(2)).await;
+            cluster.start_all(&["n1", "n2"]).await;
+        });
+        assert_eq!(written.is_ok(), skew == 0, "{skew}: {written:?}");
+        sleep(MINUTE).await;
+        assert_eq!(cluster.value("new").await, if skew == 0 { "v" } else { "none" }, "{skew}");
+        cluster.crash_all().await;
+    }
 }

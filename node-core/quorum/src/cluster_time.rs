@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A clock that jumps is found out by its next reading, not by the next gossip. For that, the steady clock carries on
 //!   the time on which the nodes last agreed.
-//! - A clock never wins against another by itself. Without a third clock or an agreed time, both count as wrong.
+//! - No clock decides by itself. While no two agree and no time is carried on, all count as wrong.
 
 use std::{
     sync::{
@@ -14,7 +14,7 @@ use std::{
 };
 
 use tako_types::{Clock, limits::CLOCK_DRIFT_MAX};
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 /// A clock that is further off issues no versions. Two clocks then differ by at most the permitted drift.
 const OFFSET_MAX: Duration = Duration::from_secs(CLOCK_DRIFT_MAX.as_secs() / 2);
@@ -27,7 +27,10 @@ pub(crate) struct ClusterTime {
     at_start_micros: AtomicU64,
     /// The distance of this process's clock from it, at the last comparison.
     offset_micros: AtomicU64,
-    /// True once a comparison had at least three clocks.
+    is_unchecked: AtomicBool,
+    /// Notified while a write waits for the first comparison with another clock.
+    pub(crate) awaited: Notify,
+    /// True once a comparison of at least three clocks had a result.
     has_voted: AtomicBool,
     /// True once this process was the only node, whose clock is the cluster's.
     was_alone: AtomicBool,
@@ -41,6 +44,8 @@ impl Default for ClusterTime {
             start: Instant::now(),
             at_start_micros: 0.into(),
             offset_micros: 0.into(),
+            is_unchecked: false.into(),
+            awaited: Notify::new(),
             has_voted: false.into(),
             was_alone: false.into(),
             is_confirmed: false.into(),
@@ -49,24 +54,27 @@ impl Default for ClusterTime {
 }
 
 impl ClusterTime {
-    /// Takes the median of the nodes' clocks and of the time so far. Of two middle ones, that nearer to `own` counts.
-    /// `told` is the agreed time by another node's report, for a process that knows none yet.
-    pub(crate) fn compare(&self, own: u64, mut clocks: Vec<u64>, told: Option<u64>) {
+    /// Takes the median of the nodes' clocks and of the time so far, if a second one agrees with it. Otherwise the time so
+    /// far stays. `told` is the agreed time by another node's report, for a process that knows none yet.
+    pub(crate) fn compare(&self, own: u64, clocks: Vec<u64>, told: Option<u64>) {
+        let so_far = self.agreed(own).or(told);
+        self.is_unchecked.store(so_far.is_none() && clocks.is_empty(), Ordering::Relaxed);
         // A time that came from one other node must not count twice against this clock and a third.
-        let is_first_vote = 2 <= clocks.len() && !self.has_voted.swap(true, Ordering::Relaxed);
-        let so_far = if is_first_vote { None } else { self.agreed(own).or(told) };
-        // The clock may be wrong from the start. Its time must not be carried on after it is set right.
-        match (so_far, &clocks[..]) {
-            (None, []) => return self.offset_micros.store(0, Ordering::Relaxed),
-            (None, [other]) if OFFSET_MAX < Duration::from_micros(own.abs_diff(*other)) => {
-                return self.offset_micros.store(own.abs_diff(*other), Ordering::Relaxed);
-            }
-            _ => {}
+        let is_first_vote = 2 <= clocks.len() && !self.has_voted.load(Ordering::Relaxed);
+        let voted = vote(own, so_far.filter(|_| !is_first_vote), &clocks);
+        self.has_voted.fetch_or(is_first_vote && voted.is_some(), Ordering::Relaxed);
+        if let Some(agreed) = voted.or(so_far) {
+            self.set(own, agreed);
+        } else {
+            // The clock may be wrong from the start. Its time must not be carried on after it is set right.
+            let offset = clocks.iter().map(|other| other.abs_diff(own)).max();
+            self.offset_micros.store(offset.unwrap_or(0), Ordering::Relaxed);
         }
-        clocks.push(so_far.unwrap_or(own));
-        clocks.sort_unstable();
-        let middle = &clocks[(clocks.len() - 1) / 2..=clocks.len() / 2];
-        self.set(own, middle.iter().copied().min_by_key(|it| it.abs_diff(own)).unwrap_or(own));
+    }
+
+    /// True if gossip has tried to check this process's clock, but has heard no node since its start.
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.is_unchecked.load(Ordering::Relaxed)
     }
 
     /// Notes that the cluster's time is `agreed`, while this process's clock shows `own`.
@@ -78,6 +86,7 @@ impl ClusterTime {
     /// Trusts this process's clock, because the cluster has no other.
     pub(crate) fn forget(&self) {
         self.set(0, 0);
+        self.is_unchecked.store(false, Ordering::Relaxed);
         self.was_alone.store(true, Ordering::Relaxed);
     }
 
@@ -112,6 +121,18 @@ impl ClusterTime {
     fn elapsed_micros(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
+}
+
+/// The median of `others` and of `so_far` or else `own`; of two middle ones, that nearer to `own`. `None` if it is far from
+/// all the others of these times.
+fn vote(own: u64, so_far: Option<u64>, others: &[u64]) -> Option<u64> {
+    let mut times = [others, &[so_far.unwrap_or(own)]].concat();
+    times.sort_unstable();
+    let middle = &times[(times.len() - 1) / 2..=times.len() / 2];
+    let median = middle.iter().copied().min_by_key(|it| it.abs_diff(own))?;
+    let all = others.iter().copied().chain(so_far).chain([own]);
+    let near = all.filter(|it| Duration::from_micros(it.abs_diff(median)) <= OFFSET_MAX);
+    (2 <= near.count()).then_some(median)
 }
 
 /// The machine's clock, or the cluster's time while the machine's is far off. A date from the future would stay in
@@ -202,6 +223,21 @@ mod tests {
         assert_eq!((time.fault(NOW), time.limit(NOW)), (OFF, wrong));
         time.compare(NOW, vec![wrong, NOW], Some(wrong));
         assert_eq!((time.fault(NOW), time.limit(NOW)), (None, NOW));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_clocks_that_are_wrong_differently_do_not_outvote_the_right_one() {
+        let (behind, far_behind) = (NOW - DAY, NOW - 3 * DAY);
+        let right = ClusterTime::default();
+        right.compare(NOW, vec![NOW, NOW], None);
+        right.compare(NOW, vec![behind, far_behind], None);
+        assert_eq!((right.fault(NOW), right.limit(NOW)), (None, NOW));
+        // The node whose clock is in the middle starts.
+        let wrong = ClusterTime::default();
+        wrong.compare(behind, vec![NOW, far_behind], None);
+        assert!(wrong.fault(behind).is_some() && wrong.agreed(behind).is_none());
+        wrong.compare(behind, vec![NOW, far_behind], Some(NOW));
+        assert_eq!((wrong.fault(behind), wrong.limit(behind)), (OFF, NOW));
     }
 
     #[tokio::test(start_paused = true)]

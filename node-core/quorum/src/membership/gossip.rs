@@ -11,13 +11,15 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tako_flatbuf::{GossipState, NodeState, Request, Response};
 use tako_types::{Incarnation, NodeId};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::pace::Pace;
 use crate::{replica_client::ReplicaClient, replication::QuorumClient};
 
 pub(super) const EVERY: Duration = Duration::from_secs(1);
+/// Pause between rounds while a write waits for the clock of another node.
+const AWAITED_EVERY: Duration = Duration::from_millis(50);
 const DEADLINE: Duration = Duration::from_secs(1);
 /// Time between the calls of a round; see [`turn_of`].
 const GAP: Duration = Duration::from_millis(5);
@@ -62,8 +64,15 @@ impl Gossiper {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut told = None;
         for round in 0.. {
-            if shutdown.run_until_cancelled(ticks.tick()).await.is_none() {
-                return;
+            let is_awaited = async {
+                self.replica_client.membership.time.awaited.notified().await;
+                sleep(AWAITED_EVERY).await;
+            };
+            tokio::select! {
+                biased;
+                () = shutdown.cancelled() => return,
+                _ = ticks.tick() => {}
+                () = is_awaited => {}
             }
             // All nodes must learn at once if this one stops serving, or has a fault.
             let (own, own_at) = (self.own_state(), Instant::now());

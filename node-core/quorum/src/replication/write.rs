@@ -62,6 +62,7 @@ use super::{
 
 mod changed;
 mod count;
+mod first_clock;
 mod group;
 mod send;
 
@@ -226,6 +227,10 @@ impl QuorumClient {
         let mut context =
             RequestContext::begin(&self.replica_client, &write.key, begun_micros, until);
         check_levels(context.placement().read.quorum, None, write.w)?;
+        let needs_version = sent.is_none() && write.timestamp_micros.is_none();
+        if needs_version && self.replica_client.membership.time.is_unchecked() {
+            Box::pin(self.await_first_clock(write, &context, until, &retry)).await?;
+        }
         let mut course = self.begin_course(write, sent).await?;
         let mut lowered = self.lowered(&context);
         loop {
