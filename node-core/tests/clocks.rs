@@ -223,6 +223,8 @@ async fn a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_only_other_
         assert_eq!(get(cluster.serving("n3"), "expired").await.expect("read"), None, "{skew}");
         // By a clock that is ahead, each plain write comes too late. The machine may have been suspended.
         assert_eq!(put(cluster.serving("n1"), "k", "v").await.is_ok(), skew < 0, "{skew}");
+        let state = cluster.serving("n1").health().state();
+        assert_eq!(state, if skew < 0 { "degraded" } else { "outage" }, "{skew}");
         assert!(cluster.serving("n1").prepare_change(&key("other"), MINUTE).await.is_some());
         cluster.node("n3").snapshotter.step_here(PartitionId(0)).await.expect("a step");
         let apart =

@@ -103,7 +103,7 @@ impl PeerStatus {
     }
 
     /// The present time on its clock, judged by its last answer.
-    fn clock_now_micros(&self) -> Option<u64> {
+    pub(crate) fn clock_now_micros(&self) -> Option<u64> {
         self.carry_on(self.answered_micros)
     }
 

@@ -140,9 +140,10 @@ impl QuorumClient {
         health.others.extend(self.old_configurations(&current));
         health.others.extend(missing_copies(&current));
         let mut spare = usize::MAX;
+        let is_fit = |node: &NodeId| self.serves(node) && !self.finds_writes_late(&current, node);
         for p in current.partitions() {
             let needs: Needs = (Quorum::least_of_read, Quorum::least_of_written);
-            match spare_of(p, current.placement(p), needs, |node| self.serves(node)) {
+            match spare_of(p, current.placement(p), needs, is_fit) {
                 Ok(more) => spare = spare.min(more),
                 Err(lacks) => {
                     health.refusing += 1;
@@ -218,6 +219,16 @@ impl QuorumClient {
         all.push((me.clone(), own));
         all.retain(|(_, nodes)| !nodes.is_empty());
         all
+    }
+
+    /// True if a node's clock is so far ahead that each plain write seems to come too late.
+    fn finds_writes_late(&self, current: &Published, node: &NodeId) -> bool {
+        let client = &self.replica_client;
+        let micros = match client.is_local(node) {
+            true => Some(self.clock.machine_micros()),
+            false => client.membership.with(node, PeerStatus::clock_now_micros).flatten(),
+        };
+        micros.is_some_and(|micros| super::put_until(current, self.clock.now_micros()) < micros)
     }
 
     /// Processes that refuse writes, because their clock is far off.
