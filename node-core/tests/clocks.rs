@@ -283,3 +283,38 @@ async fn a_write_that_waits_for_the_other_nodes_is_not_dated_by_a_wrong_clock() 
         cluster.crash_all().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_right_after_the_start_does_not_wait_for_the_next_regular_gossip() {
+    let mut cluster = Cluster::logging(&logged::config(1, "")).await;
+    cluster.crash_all().await;
+    cluster.start("n3").await;
+    // Its first round of gossip finds nobody. The second is due after a second.
+    sleep(Duration::from_millis(50)).await;
+    let (serving, waiting) = (cluster.node("n3").serving.clone(), write("new", "v"));
+    let writer = tokio::spawn(async move { serving.put_with_retries(&waiting, MINUTE).await });
+    cluster.start_all(&["n1", "n2"]).await;
+    sleep(Duration::from_millis(400)).await;
+    assert!(writer.is_finished());
+    writer.await.expect("no panic").expect("written");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_knows_no_agreed_time_lets_no_flushes_follow_its_step() {
+    for skew in [0, -DAYS_MICROS] {
+        let mut cluster = Cluster::logging(&logged::config(1, "")).await;
+        put(cluster.serving("n1"), "k", "v").await.expect("written");
+        cluster.crash_all().await;
+        cluster.clock("n1").skew(skew);
+        cluster.clock("n2").skew(2 * skew);
+        for node in THREE {
+            cluster.start(node).await;
+        }
+        sleep(INTERVAL).await;
+        cluster.node("n1").snapshotter.step_here(PartitionId(0)).await.expect("a step");
+        let view = cluster.node("n1").replica.engine().view(PartitionId(0)).expect("a view");
+        let flushes = &view.meta.log.as_ref().expect("the step has a mark").objects;
+        assert_eq!(flushes.is_empty(), skew != 0, "{skew}");
+        cluster.crash_all().await;
+    }
+}
