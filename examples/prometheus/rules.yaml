@@ -95,6 +95,10 @@ groups:
             # Replace the certificate files. Processes load new ones without a restart.
             expr: tako_certificate_expires_timestamp_seconds - time() < 14 * 86400
             annotations: {summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"}
+          - alert: TakoCredentialsFaulty
+            # The process may refuse clients now, and could not start again.
+            expr: tako_faulty_credentials == 1
+            annotations: {summary: "{{ $labels.instance }} has a faulty file of certificates, tokens or issuers: its log names the error"}
           - alert: TakoNoMaster
             expr: max(tako_coordinator_master) == 0
             for: 5m

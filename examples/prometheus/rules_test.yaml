@@ -250,6 +250,18 @@ tests:
           - eval_time: 80m
             alertname: TakoReadsFromStore
             exp_alerts: []
+    - interval: 1m
+      input_series:
+          - {series: 'tako_faulty_credentials{instance="p1"}', values: '0 0 1 1 0 0'}
+      alert_rule_test:
+          - eval_time: 3m
+            alertname: TakoCredentialsFaulty
+            exp_alerts:
+                - exp_labels: {instance: p1}
+                  exp_annotations: {summary: "p1 has a faulty file of certificates, tokens or issuers: its log names the error"}
+          - eval_time: 5m
+            alertname: TakoCredentialsFaulty
+            exp_alerts: []
     # The test's time begins at 0. The first certificate expires in ten days, the second in thirty.
     - interval: 1m
       input_series:

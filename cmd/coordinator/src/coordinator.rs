@@ -17,7 +17,7 @@ use std::{
 
 use axum::Router;
 use futures::future::BoxFuture;
-use tako_flatbuf::{Listener, Network};
+use tako_flatbuf::{Certificates, Listener, Network};
 use tako_journal::{Blocking, Disk, FsDisk};
 use tako_telemetry::metrics::Families;
 use tako_types::config::{Config, Published};
@@ -67,6 +67,8 @@ pub struct CoordinatorOptions {
     pub seed: u64,
     /// The network on which it listens and reaches the nodes.
     pub network: Arc<dyn Network>,
+    /// The certificates of that network, for `GET /metrics`.
+    pub certificates: Option<Arc<Certificates>>,
     /// The disk of the configuration file and of the data folder.
     pub disk: Arc<dyn Disk>,
     /// Decides where blocking work runs: calls to the disk, and the layout of rings.
@@ -104,6 +106,7 @@ impl CoordinatorOptions {
             store_interval: Duration::from_secs(30),
             seed: RandomState::new().hash_one(std::process::id()),
             network,
+            certificates: None,
             disk: Arc::new(FsDisk),
             blocking: Blocking::Threads,
             more_routes: Router::new(),

@@ -1,6 +1,7 @@
 //! `GET /metrics`: the state of this coordinator, in Prometheus' text format. docs/reference/metrics.md lists
 //! the names.
 
+use tako_flatbuf::Certificates;
 use tako_telemetry::metrics::{Families, MetricKind};
 use tako_types::config::Published;
 
@@ -46,6 +47,16 @@ pub(crate) fn families(shared: &Shared, document: &Published) -> Families {
         "Nodes that autoscale asks for; without it, the active ones.",
         wanted as f64,
     );
+    let certificates = shared.certificates.as_deref();
+    out.gauge(
+        "tako_faulty_credentials",
+        "1 while this process has a faulty file of certificates, tokens or issuers; its log names the error.",
+        flag(certificates.is_some_and(Certificates::is_faulty)),
+    );
+    if let Some(until) = certificates.and_then(Certificates::valid_until) {
+        let help = "When the certificate of this process ends, in seconds since 1970.";
+        out.gauge("tako_certificate_expires_timestamp_seconds", help, until as f64);
+    }
     let help = "1 while something is wrong there; GET /status says what.";
     let troubles = out.family("tako_coordinator_trouble", MetricKind::Gauge, help);
     for source in Source::ALL {

@@ -184,6 +184,7 @@ impl Publisher {
         let shared = Shared {
             id: options.id.as_str().into(),
             version: options.version,
+            certificates: options.certificates.clone(),
             document: receiver,
             troubles: Arc::default(),
             progress: Arc::default(),

@@ -9,6 +9,7 @@ use std::{
 };
 
 use serde_json::json;
+use tako_flatbuf::Certificates;
 use tako_types::{ClusterId, NodeId, config::Published};
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -28,6 +29,7 @@ use crate::{
 pub(crate) struct Shared {
     pub(crate) id: Arc<str>,
     pub(crate) version: &'static str,
+    pub(crate) certificates: Option<Arc<Certificates>>,
     pub(crate) document: watch::Receiver<Arc<Document>>,
     pub(crate) troubles: Arc<Mutex<Troubles>>,
     pub(crate) progress: Arc<watch::Sender<Option<Progress>>>,

@@ -3,9 +3,9 @@
 //! Invariants:
 //! - No port is opened beyond loopback unless its protocol authenticates callers, or the operator gave
 //!   `--insecure`. The port of `probes.rs` gives no access to anything, and is the exception.
-//! - Certificates and tokens are read again when their files change. Files with errors are logged. Old
-//!   certificates then stay in force; old tokens only if they stand unchanged in the file. A node also reports such a
-//!   file as damage, because it could not serve with it after a restart.
+//! - Certificates and tokens are read again when their files change. Files with errors show in the log and in a
+//!   metric. Old certificates then stay in force; old tokens only if they stand unchanged in the file. A node also
+//!   reports such a file as damage, because it could not serve with it after a restart.
 //! - Secrets come from files or the environment, never from arguments, which every user of a machine can see.
 
 use std::{
@@ -20,7 +20,9 @@ use clap::Args;
 use rustls::ClientConfig;
 use tako_flatbuf::{Certificates, Listener, Network, TlsError, TlsListener, TlsNetwork};
 use tako_gateway::{Access, Hosts, TokensError, digest_of};
-use tako_node_core::findings::Findings;
+use tako_node_core::{findings::Findings, replication::QuorumClient};
+use tako_segments::Segments;
+use tako_telemetry::metrics::Families;
 use tako_types::{ErrorKind, NodeId, config::Address, text_of};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -228,6 +230,18 @@ impl Security {
             }
             _ => listener,
         })
+    }
+
+    /// Returns a function that lists the metrics of a node or proxy with these credentials.
+    pub(crate) fn metrics(
+        &self,
+        serving: Arc<QuorumClient>,
+        segments: Arc<Segments>,
+    ) -> impl Fn() -> Families + Send + Sync + 'static {
+        let (certificates, access) = (self.certificates.clone(), self.access.clone());
+        move || {
+            tako_gateway::metrics(&serving, &segments, certificates.as_deref(), access.as_deref())
+        }
     }
 
     /// Reads changed certificates and tokens, until shutdown. Each error is logged, and goes to the result.

@@ -26,7 +26,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -62,6 +62,8 @@ pub struct Access {
     signers: RwLock<Arc<Signers>>,
     /// Grows with each reload. A grant from before the reload looks its token up again.
     generation: AtomicU64,
+    has_faulty_tokens: AtomicBool,
+    has_faulty_issuers: AtomicBool,
 }
 
 impl std::fmt::Debug for Access {
@@ -146,6 +148,8 @@ impl Access {
             issuers_path: issuers.map(Path::to_owned),
             signers: RwLock::default(),
             generation: AtomicU64::new(0),
+            has_faulty_tokens: false.into(),
+            has_faulty_issuers: false.into(),
         };
         access.reload_issuers().map(|()| Arc::new(access))
     }
@@ -178,6 +182,7 @@ impl Access {
         };
         *self.signers.write() = Arc::new(Signers { issuers, ..Signers::default() });
         self.generation.fetch_add(1, Ordering::Release);
+        self.has_faulty_issuers.store(outcome.is_err(), Ordering::Relaxed);
         outcome
     }
 
@@ -211,7 +216,14 @@ impl Access {
         };
         *self.tokens.write() = Arc::new(tokens);
         self.generation.fetch_add(1, Ordering::Release);
+        self.has_faulty_tokens.store(outcome.is_err(), Ordering::Relaxed);
         outcome
+    }
+
+    /// True if the file of tokens or that of issuers had an error at its last reload.
+    pub fn is_faulty(&self) -> bool {
+        self.has_faulty_tokens.load(Ordering::Relaxed)
+            || self.has_faulty_issuers.load(Ordering::Relaxed)
     }
 
     /// The number of tokens in force.

@@ -30,7 +30,7 @@ use tako_telemetry::{
 use tako_types::config::NodeConfig;
 
 use super::lag::{Lag, lags, step_seen};
-use crate::Gateway;
+use crate::{Access, Gateway};
 
 const TYPE: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
 
@@ -46,8 +46,9 @@ pub(super) fn uptime() -> Duration {
 }
 
 pub(super) async fn on_metrics(State(gateway): State<Arc<Gateway>>) -> Response {
-    let certificates = gateway.options.certificates.as_deref();
-    let text = metrics(&gateway.serving, gateway.segments(), certificates).text();
+    let (certificates, access) =
+        (gateway.options.certificates.as_deref(), gateway.options.access.as_deref());
+    let text = metrics(&gateway.serving, gateway.segments(), certificates, access).text();
     ([(header::CONTENT_TYPE, TYPE)], text).into_response()
 }
 
@@ -57,6 +58,7 @@ pub fn metrics(
     serving: &QuorumClient,
     segments: &Segments,
     certificates: Option<&Certificates>,
+    access: Option<&Access>,
 ) -> Families {
     let mut out = Families::default();
     write(serving, &mut out);
@@ -77,6 +79,13 @@ pub fn metrics(
     let help = "Transactions and scripts that wait here for a database's write lock.";
     out.gauge("tako_sql_waiters", help, load.waiters as f64);
     out.gauge("tako_sql_processes", "SQL processes, also idle ones.", load.processes as f64);
+    let is_faulty =
+        certificates.is_some_and(Certificates::is_faulty) || access.is_some_and(Access::is_faulty);
+    out.gauge(
+        "tako_faulty_credentials",
+        "1 while this process has a faulty file of certificates, tokens or issuers; its log names the error.",
+        f64::from(u8::from(is_faulty)),
+    );
     if let Some(until) = certificates.and_then(Certificates::valid_until) {
         out.gauge(
             "tako_certificate_expires_timestamp_seconds",

@@ -87,6 +87,7 @@ pub(crate) async fn run(args: CoordinatorArgs, events: Arc<EventLog>) -> Result<
     let mut options = CoordinatorOptions::new(args.id.as_str(), args.config.clone(), var, network);
     options.accept_loss = args.accept_loss;
     options.version = crate::VERSION;
+    options.certificates.clone_from(&security.certificates);
     options.more_routes = event_routes(events.clone(), args.id.as_str());
     let hosts = security.hosts(config.coordinators.get(&args.id).map(|it| it.host.clone()));
     options.guard = Arc::new(move |routes| guarded(routes, hosts.clone()));

@@ -212,9 +212,7 @@ pub(crate) async fn run(args: NodeArgs, events: Arc<EventLog>) -> Result<ExitCod
     client_listeners.weight_orders = Some(weight_orders);
     let store = node.replica.engine().snapshots().store().url();
     tracing::info!(node = %id, %client_listeners, %store, "node listens");
-    let (serving, certificates) = (node.serving.clone(), security.certificates.clone());
-    let sql = segments.clone();
-    otlp.metrics_of(move || tako_gateway::metrics(&serving, &sql, certificates.as_deref()));
+    otlp.metrics_of(security.metrics(node.serving.clone(), segments.clone()));
     probes.follow(probes::of_node(node.serving.clone()));
     let closing = CancellationToken::new();
     let serving = client_listeners.serve(&node.serving, events, &security, &closing);

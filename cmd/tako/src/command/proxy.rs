@@ -132,8 +132,7 @@ pub(crate) async fn run(args: ProxyArgs, events: Arc<EventLog>) -> Result<ExitCo
     proxy.serving.replica_client().budget().resize(work_bytes);
     looks.pass_to(proxy.look.clone());
     tracing::info!(proxy = args.id, %client_listeners, "proxy listens");
-    let (serving, certificates) = (proxy.serving.clone(), security.certificates.clone());
-    otlp.metrics_of(move || tako_gateway::metrics(&serving, &segments, certificates.as_deref()));
+    otlp.metrics_of(security.metrics(proxy.serving.clone(), segments));
     probes.follow(probes::of_proxy(proxy.serving.clone()));
     let reporting = shutdown.run_until_cancelled(member.report(&proxy.serving, None));
     tokio::join!(client_listeners.serve(&proxy.serving, events, &security, &shutdown), reporting);

@@ -11,7 +11,9 @@ use std::{
     time::Duration,
 };
 
+use tako_flatbuf::Certificates;
 use tempfile::TempDir;
+use tokio::runtime::Runtime;
 
 use crate::support::{Cluster, free_port, http, http_with, tako, wait_for};
 
@@ -47,6 +49,17 @@ impl Secrets {
 
     fn said(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).expect("a token").trim().to_owned()
+    }
+
+    /// The value of a metric without labels at a process.
+    fn metric(&self, port: u16, name: &str) -> Option<f64> {
+        let certificates = Certificates::open(Path::new(&self.path("certs"))).expect("valid");
+        let tls = rustls::ClientConfig::clone(&certificates.client());
+        let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(tls).build();
+        let request = client.expect("a client").get(format!("https://127.0.0.1:{port}/metrics"));
+        let answer = async { request.bearer_auth(self.said("root")).send().await?.text().await };
+        let text = Runtime::new().expect("a runtime").block_on(answer).expect("an answer");
+        text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
     /// Runs a command with certificates and a token.
@@ -255,6 +268,42 @@ fn a_guarded_cluster_serves_those_who_show_who_they_are_and_nobody_else() {
         assert!(!log.contains(&secrets.said(token)), "a token is in the log");
     }
     assert_eq!(cluster.stop().code(), Some(0), "{}", cluster.launcher_log());
+}
+
+#[test]
+fn each_process_shows_in_a_metric_that_a_file_of_its_credentials_is_faulty() {
+    let (secrets, mut cluster) = (Secrets::new(), Cluster::new(1));
+    let [certs, tokens, issuers] =
+        ["used", "tokens.yaml", "issuers.yaml"].map(|it| secrets.path(it));
+    fs::create_dir(&certs).expect("a folder");
+    for file in ["ca.pem", "cert.pem", "key.pem"] {
+        fs::copy(secrets.path(&format!("certs/{file}")), format!("{certs}/{file}"))
+            .expect("copied");
+    }
+    fs::write(&issuers, "").expect("written");
+    let args = ["--tls", &certs, "--tokens", &tokens, "--issuers", &issuers];
+    cluster.arguments = args.iter().map(ToString::to_string).collect();
+    cluster.start();
+    let ports = [cluster.nodes[0].0, cluster.proxy, cluster.coordinator];
+    let shows = |what: &str, expected: [f64; 3]| {
+        let faults = || ports.map(|port| secrets.metric(port, "tako_faulty_credentials"));
+        wait_for(what, || (faults() == expected.map(Some)).then_some(()));
+    };
+    shows("no fault", [0.0; 3]);
+    for port in ports {
+        assert!(secrets.metric(port, "tako_certificate_expires_timestamp_seconds").is_some());
+    }
+    // Coordinators know no tokens.
+    let (all, not_coordinator) = ([1.0; 3], [1.0, 1.0, 0.0]);
+    let key = format!("{certs}/key.pem");
+    for (file, expected) in [(&key, all), (&tokens, not_coordinator), (&issuers, not_coordinator)] {
+        let good = fs::read_to_string(file).expect("read");
+        let faulty = if *file == key { String::new() } else { format!("{good}new: nothing\n") };
+        fs::write(file, faulty).expect("written");
+        shows(file, expected);
+        fs::write(file, good).expect("written");
+        shows("the cure", [0.0; 3]);
+    }
 }
 
 #[test]

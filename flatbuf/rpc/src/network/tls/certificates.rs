@@ -5,7 +5,10 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use parking_lot::RwLock;
@@ -51,6 +54,7 @@ pub struct Certificates {
     loaded: RwLock<Loaded>,
     /// Hosts by which others connect to this process.
     hosts: RwLock<Vec<ServerName<'static>>>,
+    is_faulty: AtomicBool,
 }
 
 #[derive(Debug, Clone)]
@@ -71,7 +75,8 @@ impl Certificates {
     /// [`TlsError`], which names the file and the problem.
     pub fn open(folder: &Path) -> Result<Arc<Self>, TlsError> {
         let loaded = RwLock::new(Loaded::read(folder)?);
-        Ok(Arc::new(Self { folder: folder.to_owned(), loaded, hosts: RwLock::default() }))
+        let (hosts, is_faulty) = (RwLock::default(), false.into());
+        Ok(Arc::new(Self { folder: folder.to_owned(), loaded, hosts, is_faulty }))
     }
 
     /// Notes a host by which others may connect to this process, so that no reload loses it.
@@ -87,6 +92,17 @@ impl Certificates {
     /// As [`Certificates::open`], and if a certificate would replace a good one although it is expired, foreign or for
     /// another host. The previous certificates stay in use.
     pub fn reload(&self) -> Result<(), TlsError> {
+        let outcome = self.replace();
+        self.is_faulty.store(outcome.is_err(), Ordering::Relaxed);
+        outcome
+    }
+
+    /// True if the last reload failed.
+    pub fn is_faulty(&self) -> bool {
+        self.is_faulty.load(Ordering::Relaxed)
+    }
+
+    fn replace(&self) -> Result<(), TlsError> {
         let loaded = Loaded::read(&self.folder)?;
         let mut in_use = self.loaded.write();
         if let (None, Some(flaw)) = (in_use.flaw, loaded.flaw) {
