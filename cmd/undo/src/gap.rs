@@ -6,21 +6,21 @@ use tako_segments::format_time;
 /// for a time that is refused. That start is more than `late_micros` before the time.
 ///
 /// # Errors
-/// The first error of `gap_at`.
+/// An error of `gap_at`, if no time near it is accepted.
 pub(crate) async fn time_before_gaps<E, F: Future<Output = Result<Option<u64>, E>>>(
     mut start_micros: u64,
     late_micros: u64,
     gap_at: impl Fn(u64) -> F,
 ) -> Result<u64, E> {
-    while let Some(earlier_micros) = gap_at(start_micros).await? {
+    while let Some(earlier) = gap_at(start_micros).await.transpose() {
         // A gap starts a little before the last step that precedes it. The state of that moment lacks the step, and so may
-        // be refused although a later one is not.
+        // be refused, or lie before the history, although a later one does not.
         for later_micros in [start_micros + late_micros, start_micros + late_micros / 2] {
             if gap_at(later_micros).await?.is_none() {
                 return Ok(later_micros);
             }
         }
-        start_micros = earlier_micros;
+        start_micros = earlier?;
     }
     Ok(start_micros)
 }
@@ -76,6 +76,8 @@ mod tests {
         assert_eq!(offered(&[(100, 200), (18, 130)]).await, Ok(18));
         assert_eq!(offered(&[(100, 200), (60, 130), (5, 90)]).await, Ok(5));
         assert_eq!(time_before_gaps(100, 25, |_| ready(Err(()))).await, Err(()));
+        let begins_at_104 = |at| ready(if at < 104 { Err(()) } else { Ok(None) });
+        assert_eq!(time_before_gaps(100, 25, begins_at_104).await, Ok(125));
     }
 
     #[test]
