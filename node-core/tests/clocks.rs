@@ -236,20 +236,32 @@ async fn a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_only_other_
 
 #[tokio::test(start_paused = true)]
 async fn two_nodes_that_start_with_different_clocks_refuse_writes_until_a_third_decides() {
-    let mut cluster = Cluster::logging(&logged::config(1, "")).await;
-    cluster.crash_all().await;
-    cluster.clock("n3").skew(-DAYS_MICROS);
-    cluster.start("n1").await;
-    cluster.start("n3").await;
-    sleep(INTERVAL).await;
-    for node in ["n1", "n3"] {
-        let refused = put(cluster.serving(node), "k", "v").await;
-        assert!(matches!(refused, Err(RequestError::Clock { .. })), "{node}: {refused:?}");
+    for skew in [-DAYS_MICROS, DAYS_MICROS, 600_000_000] {
+        let mut cluster = Cluster::logging(&logged::config(1, "")).await;
+        cluster.crash_all().await;
+        cluster.clock("n3").skew(skew);
+        cluster.start("n1").await;
+        cluster.start("n3").await;
+        let proxy = cluster.proxy("p1").await;
+        sleep(INTERVAL).await;
+        for node in ["n1", "n3"] {
+            let refused = put(cluster.serving(node), "k", "v").await;
+            assert!(matches!(refused, Err(RequestError::Clock { .. })), "{node}: {refused:?}");
+        }
+        for seen_by in [cluster.serving("n1"), cluster.serving("n3"), &proxy.serving] {
+            let text = seen_by.health().text();
+            assert!(text.starts_with("outage") && text.contains("same time"), "{skew}: {text}");
+        }
+        cluster.start("n2").await;
+        sleep(INTERVAL).await;
+        put(cluster.serving("n1"), "k", "v").await.expect("its clock is the right one");
+        cluster.serving("n3").check_clock().expect_err("its clock is the wrong one");
+        for seen_by in [cluster.serving("n1"), cluster.serving("n3"), &proxy.serving] {
+            assert_eq!(seen_by.health().state(), "degraded", "{skew}");
+        }
+        proxy.stop().await;
+        cluster.crash_all().await;
     }
-    cluster.start("n2").await;
-    sleep(INTERVAL).await;
-    put(cluster.serving("n1"), "k", "v").await.expect("its clock is the right one");
-    cluster.serving("n3").check_clock().expect_err("its clock is the wrong one");
 }
 
 #[tokio::test(start_paused = true)]

@@ -135,6 +135,13 @@ fn vote(own: u64, so_far: Option<u64>, others: &[u64]) -> Option<u64> {
     (2 <= near.count()).then_some(median)
 }
 
+/// True if there are several clocks, and no two of them agree.
+pub(crate) fn all_differ(mut clocks: Vec<u64>) -> bool {
+    clocks.sort_unstable();
+    let is_far = |pair: &[u64]| OFFSET_MAX < Duration::from_micros(pair[1] - pair[0]);
+    2 <= clocks.len() && clocks.windows(2).all(is_far)
+}
+
 /// The machine's clock, or the cluster's time while the machine's is far off. A date from the future would stay in
 /// snapshots and histories after the clock is set right, because their times never go back. By a time of the past, new
 /// values would expire at once, and expired tokens would count.

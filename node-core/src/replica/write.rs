@@ -236,7 +236,9 @@ impl Replica {
         if !self.membership.confirm_time(&self.config, me, now)
             && 1 < self.config.current().placement(p).holders.len()
         {
-            let text = format!("{me} has heard no node with a similar clock since its start");
+            let text = format!(
+                "{me} has heard no node with a similar clock since its start; check the clocks, or start another node"
+            );
             return Err(RpcError::new(ErrorKind::Unavailable, text));
         }
         loop {

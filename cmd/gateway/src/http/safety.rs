@@ -19,6 +19,7 @@ pub(super) fn json(serving: &QuorumClient) -> Value {
         "unstored_seconds": safety.unstored.as_secs_f64(),
         "values_since": safety.values_since_micros.map(format_time),
         "databases_since": safety.databases_since_micros.map(format_time),
+        "time_disputed": serving.is_time_disputed(),
         "feed": client.changes_kept().is_some(),
         "log": client.step_interval().is_some(),
         "damage": safety.damages,

@@ -62,7 +62,7 @@ impl Gossiper {
     pub async fn run(self, shutdown: CancellationToken) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut told = None;
+        let (mut told, mut had_wrong_clock) = (None, false);
         for round in 0.. {
             let is_awaited = async {
                 self.replica_client.membership.time.awaited.notified().await;
@@ -81,6 +81,7 @@ impl Gossiper {
                 std::mem::replace(&mut told, news) != news || own.state != NodeState::Serving;
             // If all clocks have jumped together, only new answers show that this one is right.
             self.exchange_all(round, calls_all || self.serving.check_clock().is_err()).await;
+            self.tell_of_wrong_clock(&mut had_wrong_clock);
             let client = &self.replica_client;
             client.membership.measure_lags(&client.config.current(), &own, own_at);
         }
@@ -131,6 +132,16 @@ impl Gossiper {
             time.compare(self.serving.clock().machine_micros(), clocks, told);
         }
         self.serving.confirm_time();
+    }
+
+    /// Logs once that this process's clock is far off, and once that it is right again.
+    fn tell_of_wrong_clock(&self, was_wrong: &mut bool) {
+        let checked = self.serving.check_clock();
+        match (std::mem::replace(was_wrong, checked.is_err()), checked) {
+            (false, Err(error)) => tracing::warn!("{error}"),
+            (true, Ok(())) => tracing::info!("the clock agrees with those of the nodes again"),
+            _ => {}
+        }
     }
 
     /// Logs once that a node is silent, and once that it answers again. The list of events shows both later.

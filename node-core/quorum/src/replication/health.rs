@@ -13,7 +13,7 @@ use tako_types::{
 };
 
 use super::QuorumClient;
-use crate::membership::PeerStatus;
+use crate::{cluster_time::all_differ, membership::PeerStatus};
 
 /// Time for a node to adopt a configuration that another one has.
 const ADOPTED_WITHIN: Duration = Duration::from_secs(10);
@@ -151,13 +151,33 @@ impl QuorumClient {
                 }
             }
         }
-        if health.refusing > 0 {
+        if self.is_time_disputed() {
+            health.refusing = health.partitions;
+            health.missing = Some("no two running nodes have the same time".to_owned());
+            health.cure =
+                Some("starting another node with a right clock also ends this".to_owned());
+        } else if health.refusing > 0 {
             health.cure = cure(&current, &health.silent);
         } else if spare != usize::MAX {
             // A process that does not reach a node has one replica less than it seems here.
             health.spare = spare.saturating_sub(usize::from(!health.unreached.is_empty()));
         }
         health
+    }
+
+    /// True if the running nodes have no common time: all their clocks differ, and none knows an earlier agreement. Each
+    /// then refuses writes.
+    #[must_use]
+    pub fn is_time_disputed(&self) -> bool {
+        let (client, own) = (&self.replica_client, self.clock.machine_micros());
+        let (membership, is_node) = (&client.membership, client.is_local(&client.me));
+        let is_known = is_node && membership.agreed_micros(own).is_some();
+        if is_known || membership.told_micros().is_some() {
+            return false;
+        }
+        let mut clocks = membership.clocks_micros();
+        clocks.extend(is_node.then_some(own));
+        all_differ(clocks)
     }
 
     /// The combined reports of the nodes that answer on the safety of the data; `None` if none has sent one.

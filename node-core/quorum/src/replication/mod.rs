@@ -129,7 +129,7 @@ pub enum RequestError {
     Busy(String),
     /// This process must not issue versions, because its clock is wrong.
     #[error(
-        "the clock of {node} differs by {offset:?} from its peers; correct the clock that is wrong, and writes go on"
+        "the clock of {node} differs by {} s from its peers; correct the clock that is wrong", offset.as_secs()
     )]
     Clock {
         /// This process.

@@ -10,14 +10,16 @@ const LOSSES_SHOWN: usize = 10;
 
 /// The worst of what the nodes report, in the shape of `safety` in `/cluster`; `null` if none reports it.
 /// It adds `unstored_known`, which is false if `unstored_seconds` may miss writes, and `history_known`, which is false
-/// while no node has read how far the histories reach.
+/// while no node has read how far the histories reach, or the nodes have no common time.
 pub(super) fn combined(document: &Published, nodes: &[Value]) -> Value {
     let reports: Vec<&Value> =
         nodes.iter().map(|node| &node["safety"]).filter(|it| it.is_object()).collect();
     let Some(first) = reports.first() else { return Value::Null };
     let all = |field: &'static str| reports.iter().map(move |report| &report[field]);
+    let is_disputed = all("time_disputed").any(|it| *it == true);
     // Times have one length, so they sort as texts.
-    let latest = |field| all(field).filter_map(Value::as_str).max();
+    let latest = |field| all(field).filter_map(Value::as_str).max().filter(|_| !is_disputed);
+    let has_read = nodes.iter().any(|it| it["safety"].is_object() && it["state"] != "starting");
     let listed = |field| {
         let mut items: Vec<&Value> = all(field).filter_map(Value::as_array).flatten().collect();
         items.sort_by_cached_key(|it| (std::cmp::Reverse(it["time"].as_str()), it.to_string()));
@@ -29,7 +31,8 @@ pub(super) fn combined(document: &Published, nodes: &[Value]) -> Value {
         "unstored_known": sees_all_writes(document, nodes),
         "values_since": latest("values_since"),
         "databases_since": latest("databases_since"),
-        "history_known": nodes.iter().any(|it| it["safety"].is_object() && it["state"] != "starting"),
+        "history_known": has_read && !is_disputed,
+        "time_disputed": is_disputed,
         "feed": first["feed"],
         "log": first["log"],
         "damage": listed("damage"),
@@ -119,6 +122,14 @@ mod tests {
     #[test]
     fn a_node_that_is_still_starting_does_not_show_that_the_history_is_off() {
         let nodes = [json!({"id": "n1", "state": "starting", "safety": {"unstored_seconds": 0.0}})];
+        let lines = lines(&combined(&document(None), &nodes), &[]);
+        assert!(lines[1].starts_with("history: values unknown, databases unknown;"), "{lines:?}");
+    }
+
+    #[test]
+    fn a_disputed_clock_does_not_say_how_far_the_history_reaches() {
+        let safety = json!({"values_since": "T9", "databases_since": "T9", "time_disputed": true});
+        let nodes = [json!({"id": "n1", "state": "serving", "safety": safety})];
         let lines = lines(&combined(&document(None), &nodes), &[]);
         assert!(lines[1].starts_with("history: values unknown, databases unknown;"), "{lines:?}");
     }
