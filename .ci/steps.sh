@@ -173,8 +173,11 @@ step_page() { TAKO=$PWD/target/debug/tako TAKO_REQUIRE_BROWSER=1 tests/page/run;
 step always packages 'licences, units, the release files and the Python package'
 step_packages() { TAKO_REQUIRE_PACKAGING=1 cmd/tako/package/check target/debug/tako; }
 
-step always alarms 'Prometheus alarms and the dashboard'
-step_alarms() { TAKO_REQUIRE_PROMTOOL=1 examples/prometheus/check; }
+step always alarms 'Prometheus alarms, also on a real cluster, and the dashboard'
+step_alarms() {
+    TAKO_REQUIRE_PROMTOOL=1 examples/prometheus/check
+    tests/front/run alarms target/debug/tako
+}
 
 step seldom upgrade 'clusters roll from the last two releases to this one and back, also under transactions'
 step_upgrade() {

@@ -2,6 +2,11 @@
 groups:
     - name: tako
       rules:
+          - alert: TakoUnreachable
+            # No other alarm works without metrics. The second half finds Tako's processes in jobs of any name.
+            expr: up{job=~".*tako.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tako_epoch[1d]))
+            for: 5m
+            annotations: {summary: "{{ $labels.instance }} gives no metrics: it is down, or refuses the token or certificate of Prometheus"}
           - alert: TakoNotReady
             expr: tako_ready == 0
             for: 1m

@@ -262,6 +262,25 @@ tests:
           - eval_time: 5m
             alertname: TakoCredentialsFaulty
             exp_alerts: []
+    # c1 never answered, p1 has stopped, n1 answers, and the last is no process of Tako.
+    - interval: 1m
+      input_series:
+          - {series: 'up{job="tako-coordinators",instance="c1"}', values: '0x20'}
+          - {series: 'up{job="store",instance="p1"}', values: '1 1 0x18'}
+          - {series: 'tako_epoch{job="store",instance="p1"}', values: '1 1 stale'}
+          - {series: 'up{job="tako",instance="n1"}', values: '1x20'}
+          - {series: 'up{job="mail",instance="m1"}', values: '0x20'}
+      alert_rule_test:
+          - eval_time: 4m
+            alertname: TakoUnreachable
+            exp_alerts: []
+          - eval_time: 15m
+            alertname: TakoUnreachable
+            exp_alerts:
+                - exp_labels: {job: tako-coordinators, instance: c1}
+                  exp_annotations: {summary: "c1 gives no metrics: it is down, or refuses the token or certificate of Prometheus"}
+                - exp_labels: {job: store, instance: p1}
+                  exp_annotations: {summary: "p1 gives no metrics: it is down, or refuses the token or certificate of Prometheus"}
     # The test's time begins at 0. The first certificate expires in ten days, the second in thirty.
     - interval: 1m
       input_series:

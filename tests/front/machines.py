@@ -1,4 +1,4 @@
-"""What both tests share: a cluster whose processes are started one by one, and the frame of a run."""
+"""What the tests share: a cluster whose processes are started one by one, and the frame of a run."""
 
 import signal
 import sys

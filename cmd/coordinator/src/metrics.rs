@@ -10,7 +10,7 @@ use crate::state::{Shared, Source};
 /// All metrics while `document` is in force.
 pub(crate) fn families(shared: &Shared, document: &Published) -> Families {
     let mut out = Families::default();
-    let is_master = document.config.master() == Some(&*shared.id);
+    let is_master = document.config.master().is_none_or(|master| master == &*shared.id);
     let waits = shared.waits_since(document);
     let flag = |is: bool| if is { 1.0 } else { 0.0 };
     let epoch = document.epoch.number as f64;

@@ -183,6 +183,7 @@ async fn metrics_tell_of_troubles_and_every_name_is_documented() {
     let text = metrics().await;
     assert!(text.contains("\ntako_epoch 1\n") && text.contains("\ntako_migration 0\n"), "{text}");
     assert!(text.contains("tako_coordinator_trouble{source=\"file\"} 0\n"), "{text}");
+    assert!(text.contains("\ntako_coordinator_master 1\n"), "a sole one needs no naming: {text}");
     let page = include_str!("../../../docs/reference/metrics.md");
     for line in text.lines().filter(|line| line.starts_with("# HELP ")) {
         let (name, help) = line["# HELP ".len()..].split_once(' ').expect("a help");

@@ -284,6 +284,9 @@ impl Security {
                     let outcome = access.reload();
                     match &outcome {
                         Ok(()) => tracing::info!("new tokens are in force"),
+                        Err(error) if access.count() == 0 => tracing::error!(
+                            "cannot read the new tokens, so all tokens of that file are refused: {error}"
+                        ),
                         Err(error) => tracing::error!(
                             "cannot read the new tokens, so only the {} that are unchanged stay in force: {error}",
                             access.count()

@@ -226,6 +226,11 @@ impl Access {
             || self.has_faulty_issuers.load(Ordering::Relaxed)
     }
 
+    /// True if an error in the file of tokens has left none in force.
+    pub(crate) fn has_lost_all_tokens(&self) -> bool {
+        self.has_faulty_tokens.load(Ordering::Relaxed) && self.count() == 0
+    }
+
     /// The number of tokens in force.
     pub fn count(&self) -> usize {
         self.tokens.read().count()

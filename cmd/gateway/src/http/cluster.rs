@@ -41,6 +41,9 @@ pub(super) async fn on_readyz(gateway: &Gateway, uri: &Uri) -> Response {
         Ok(_) if gateway.options.is_stopping.load(Ordering::Relaxed) => {
             Err("this process is stopping".to_owned())
         }
+        Ok(_) if gateway.options.access.as_ref().is_some_and(|it| it.has_lost_all_tokens()) => {
+            Err("this process accepts no token, because its file of tokens is faulty".to_owned())
+        }
         Ok(Some(())) => gateway.serving.completeness(),
         Ok(None) => gateway.readiness.check(&gateway.serving),
         Err(problem) => return problem.into_response(),

@@ -51,14 +51,19 @@ impl Secrets {
         fs::read_to_string(self.path(name)).expect("a token").trim().to_owned()
     }
 
-    /// The value of a metric without labels at a process.
-    fn metric(&self, port: u16, name: &str) -> Option<f64> {
+    /// The answer of a process to a member with the token `root`.
+    fn get(&self, port: u16, path: &str) -> String {
         let certificates = Certificates::open(Path::new(&self.path("certs"))).expect("valid");
         let tls = rustls::ClientConfig::clone(&certificates.client());
         let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(tls).build();
-        let request = client.expect("a client").get(format!("https://127.0.0.1:{port}/metrics"));
+        let request = client.expect("a client").get(format!("https://127.0.0.1:{port}{path}"));
         let answer = async { request.bearer_auth(self.said("root")).send().await?.text().await };
-        let text = Runtime::new().expect("a runtime").block_on(answer).expect("an answer");
+        Runtime::new().expect("a runtime").block_on(answer).expect("an answer")
+    }
+
+    /// The value of a metric without labels at a process.
+    fn metric(&self, port: u16, name: &str) -> Option<f64> {
+        let text = self.get(port, "/metrics");
         text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
@@ -303,6 +308,12 @@ fn each_process_shows_in_a_metric_that_a_file_of_its_credentials_is_faulty() {
         shows(file, expected);
         fs::write(file, good).expect("written");
         shows("the cure", [0.0; 3]);
+    }
+    // Without any token, nobody can read the metric. Load balancers must avoid the process.
+    let good = fs::read_to_string(&tokens).expect("read");
+    for (content, answer) in [("", "accepts no token"), (&good, "ready\n")] {
+        fs::write(&tokens, content).expect("written");
+        wait_for(answer, || secrets.get(cluster.proxy, "/readyz").contains(answer).then_some(()));
     }
 }
 
