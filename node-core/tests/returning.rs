@@ -8,8 +8,8 @@ use tako_types::{Kind, config::Phase};
 use tokio::time::{sleep, timeout};
 
 use crate::common::{
-    Cluster, copy_folder, eventually,
-    moving::{A_WHILE, Move, partition_of, tail_of, value_of, vote_of},
+    Cluster, copy_folder, eventually, key,
+    moving::{A_WHILE, Move, keys_in_tail, partition_of, tail_of, value_of, vote_of},
 };
 
 const OLD: [&str; 3] = ["n1", "n2", "n3"];
@@ -243,6 +243,8 @@ async fn a_member_with_old_records_of_a_partition_that_closed_its_folder_revives
     cluster.publish(&BACK.end(11)).await;
     cluster.join("n3", &BACK.end(11)).await;
     cluster.serves("n3").await;
-    assert_eq!(tail_of(cluster.node("n3"), partition_of("k")).await, 0);
+    // The refill may bring other keys, which no step has covered yet.
+    let tail = keys_in_tail(cluster.node("n3"), partition_of("k")).await;
+    assert!(!tail.contains(&key("k")), "{tail:?}");
     assert_eq!(value_of(cluster.node("n3"), "k").await, Some(None));
 }

@@ -10,8 +10,8 @@ use tako_journal::FsDisk;
 use tako_node_core::{configuration::config_store, node::Node};
 use tako_ring::publish_migration;
 use tako_types::{
-    Clock, ErrorKind, Incarnation, Kind, Lsn, NodeId, PartitionId, StepNumber, SystemClock,
-    Version,
+    Clock, ErrorKind, Incarnation, Kind, Lsn, NodeId, PartitionId, StepNumber, StoredKey,
+    SystemClock, Version,
     config::{Config, Migration, Phase, Published},
 };
 
@@ -295,6 +295,11 @@ pub fn covered(row: &PartitionStanding, id: &str) -> Lsn {
 
 /// Number of a partition's entries in a node's tail.
 pub async fn tail_of(node: &Node, p: PartitionId) -> usize {
+    keys_in_tail(node, p).await.len()
+}
+
+/// The key of each of a partition's entries in a node's tail.
+pub async fn keys_in_tail(node: &Node, p: PartitionId) -> Vec<StoredKey> {
     let request = Request::Tail {
         partition: p,
         after: Lsn(0),
@@ -304,7 +309,7 @@ pub async fn tail_of(node: &Node, p: PartitionId) -> usize {
         urgent: false,
     };
     match node.replica.handle(request).await {
-        Ok(Response::Tail { entries, .. }) => entries.len(),
+        Ok(Response::Tail { entries, .. }) => entries.into_iter().map(|it| it.key).collect(),
         other => panic!("a Tail was answered by {other:?}"),
     }
 }
