@@ -176,6 +176,21 @@ async fn the_document_is_served_with_its_number_and_hash() {
 }
 
 #[tokio::test]
+async fn metrics_call_the_named_coordinator_or_a_sole_one_the_master() {
+    let sole =
+        CONFIG.replace("master_coordinator: c1\n", "").replace(", c2: [localhost, 4702]", "");
+    for (config, id, is_master) in [(CONFIG, "c1", 1), (CONFIG, "c2", 0), (&sole, "c1", 1)] {
+        let case = Case::new();
+        case.write(config);
+        let running = case.start(id).await;
+        let text = String::from_utf8(running.get("/metrics", "").await.1).expect("text");
+        let line = format!("\ntako_coordinator_master {is_master}\n");
+        assert!(text.contains(&line), "{id} of\n{config}\n{text}");
+        running.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn metrics_tell_of_troubles_and_every_name_is_documented() {
     let case = Case::new();
     let running = case.start("c1").await;
@@ -183,7 +198,6 @@ async fn metrics_tell_of_troubles_and_every_name_is_documented() {
     let text = metrics().await;
     assert!(text.contains("\ntako_epoch 1\n") && text.contains("\ntako_migration 0\n"), "{text}");
     assert!(text.contains("tako_coordinator_trouble{source=\"file\"} 0\n"), "{text}");
-    assert!(text.contains("\ntako_coordinator_master 1\n"), "a sole one needs no naming: {text}");
     let page = include_str!("../../../docs/reference/metrics.md");
     for line in text.lines().filter(|line| line.starts_with("# HELP ")) {
         let (name, help) = line["# HELP ".len()..].split_once(' ').expect("a help");
