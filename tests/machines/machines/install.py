@@ -13,7 +13,8 @@ WRITES = 30
 
 
 def run(cluster: Cluster, old_package: Path, package: Path, porcupine: Path) -> None:
-    cluster.set_up(old_package, ["ext4", "xfs", "ext4"])
+    # 0.2.0 knows the proxy's option `--listen` only as `--host`. The upgraded proxy must accept that name too.
+    cluster.set_up(old_package, ["ext4", "xfs", "ext4"], listen_option="--host")
     # A full load would leave the guests little time for their upgrades and boots.
     history = History(cluster, porcupine, seed=1, pause="3s")
     history.wait_for_writes(WRITES)
