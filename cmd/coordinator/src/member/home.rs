@@ -31,8 +31,13 @@ pub enum JoinError {
 
 /// The result of a check that found nothing wrong.
 pub(super) enum Checked {
-    /// The cluster to join; `None` for one that has no data yet.
-    Joins(Option<Lineage>),
+    /// The node may ask for a place.
+    Joins {
+        /// `None` for a cluster that has no data yet.
+        cluster: Option<Lineage>,
+        /// The addresses in its configuration.
+        coordinators: Vec<String>,
+    },
     /// The coordinators or the store do not answer; the reason.
     Later(String),
     /// The same, and the node must not start with its folder meanwhile, because the store holds a restored cluster.
@@ -77,9 +82,10 @@ impl Home<'_> {
             document.cluster = cluster_of_nodes(&peers, &document).await.map(Into::into);
         }
         let named = document.cluster_id();
+        let coordinators = document.config.coordinators.values().map(ToString::to_string).collect();
         // A restart needs no store here. The node itself compares it with its folder.
         if named.is_some() && named == data {
-            return Ok(Checked::Joins(document.cluster));
+            return Ok(Checked::Joins { cluster: document.cluster, coordinators });
         }
         let folders = self.ticket.joined_folders();
         for (folder, cluster) in &folders {
@@ -92,7 +98,7 @@ impl Home<'_> {
             Ok(lineage) => lineage,
             // Neither the coordinator nor the nodes know better than the folder.
             Err(_) if named.is_none() && data.is_some() => {
-                return Ok(Checked::Joins(data.map(Into::into)));
+                return Ok(Checked::Joins { cluster: data.map(Into::into), coordinators });
             }
             Err(error) if error.kind().retry() => {
                 return Ok(Checked::Later(format!("object store: {error}")));
@@ -106,6 +112,6 @@ impl Home<'_> {
                 return Err(Foreign::Folder { folder, own, store: store.url(), found }.into());
             }
         }
-        Ok(Checked::Joins(lineage))
+        Ok(Checked::Joins { cluster: lineage, coordinators })
     }
 }

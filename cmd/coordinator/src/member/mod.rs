@@ -123,14 +123,19 @@ impl Member {
                 store,
             };
             let checked = home.check(own.as_ref()).await?;
-            if !matches!(checked, Checked::Joins(_)) && found.is_empty() {
+            if !matches!(checked, Checked::Joins { .. }) && found.is_empty() {
                 found = self.discover(&given, &before).await;
                 if !found.is_empty() {
                     continue;
                 }
             }
             match (checked, &own) {
-                (Checked::Joins(cluster), _) => break cluster,
+                (Checked::Joins { cluster, .. }, None) => break cluster,
+                // The check also asks the coordinators of the kept configuration, so the given ones may be gone.
+                (Checked::Joins { cluster, coordinators }, Some(_)) => {
+                    self.learn(coordinators.into_iter());
+                    break cluster;
+                }
                 (Checked::Later(_), Some(id)) if is_unchanged => {
                     (self.id, self.joined) = (Some(id.clone()), Some((machine, ticket)));
                     return Ok(id.clone());
@@ -185,7 +190,7 @@ impl Member {
         ticket.save(&Saved {
             id: Some(id.clone()),
             machine: machine.clone(),
-            coordinators: found,
+            coordinators: if found.is_empty() { before } else { found },
             claimed_weight,
         })?;
         (self.id, self.joined) = (Some(id.clone()), Some((machine, ticket)));

@@ -76,6 +76,28 @@ fn nodes_join_at_any_node_and_claim_partitions() {
 }
 
 #[test]
+fn a_node_that_joined_at_another_node_returns_at_a_new_port_and_keeps_its_coordinators() {
+    let mut cluster = Cluster::started(2);
+    let (_, rpc) = cluster.nodes[0];
+    let mut joined = cluster.join_at("a", rpc);
+    must_have(&cluster, &["j1", "n1", "n2"]);
+    let store = cluster.var().join("store").display().to_string();
+    // The node of its argument still runs at first, and is gone the second time.
+    for argument in [rpc, free_port()] {
+        cluster.end_by_hand(joined, Signal::KILL);
+        let port = free_port();
+        cluster.arguments =
+            ["--store", &store, "--port", &port.to_string()].map(String::from).into();
+        joined = cluster.join_at("a", argument);
+        must_be_ready(port);
+        wait_for("its new port", || (http_port(&cluster, "j1") == port).then_some(()));
+    }
+    let ticket = std::fs::read_to_string(cluster.config().with_file_name("a/join/1/ticket.json"));
+    let ticket = ticket.expect("a ticket");
+    assert!(ticket.contains(&format!(":{}\"", cluster.coordinator)), "{ticket}");
+}
+
+#[test]
 fn a_proxys_cache_saves_bytes_and_is_never_stale() {
     let cluster = Cluster::started(3);
     let (port, coordinator) = (free_port(), format!("127.0.0.1:{}", cluster.coordinator));
