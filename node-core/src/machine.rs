@@ -124,22 +124,16 @@ pub fn disk_budget(settings: &CacheSettings) -> Option<Option<u64>> {
 /// Memory of the machine or limit of the process's control group, whichever is lower, in bytes.
 #[must_use]
 pub fn memory_bytes() -> u64 {
-    let (machine, group) = limits();
+    let read = |path: &Path| fs::read_to_string(path).ok();
+    let (machine, group) = (physical::bytes(read), control_group::limit(read));
     machine.into_iter().chain(group).min().unwrap_or(ASSUMED_BYTES)
 }
 
-/// The memory that a process divides without `--memory`. It may take a quarter more, so that is four fifths of its
-/// control group's limit.
+/// The memory that a process divides without `--memory`. It may take a quarter more, so that is four fifths of
+/// [`memory_bytes`].
 #[must_use]
 pub fn default_memory_bytes() -> u64 {
-    let (machine, group) = limits();
-    machine.into_iter().chain(group.map(|bytes| bytes / 5 * 4)).min().unwrap_or(ASSUMED_BYTES)
-}
-
-/// The machine's memory, and the limit of the control group.
-fn limits() -> (Option<u64>, Option<u64>) {
-    let read = |path: &Path| fs::read_to_string(path).ok();
-    (physical::bytes(read), control_group::limit(read))
+    memory_bytes() / 5 * 4
 }
 
 #[cfg(test)]
@@ -169,6 +163,10 @@ mod tests {
             let budgets = MemoryBudgets::new(&ClusterSettings::default(), mib << 20);
             assert!(((mib - 1) << 20..=mib << 20).contains(&budgets.total()), "{mib}: {budgets:?}");
         }
-        assert!((1..=memory_bytes()).contains(&default_memory_bytes()));
+    }
+
+    #[test]
+    fn the_default_and_its_extra_quarter_fit_into_the_machine() {
+        assert!((1..=memory_bytes()).contains(&(default_memory_bytes() / 4 * 5)));
     }
 }

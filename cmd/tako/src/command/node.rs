@@ -110,8 +110,8 @@ pub(crate) struct NodeArgs {
     /// Listen at this address for other processes; they still connect to the configured one
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     rpc_listen: Option<String>,
-    /// Memory of the node with its SQL processes, such as 4GiB; it may take a quarter more [default: the
-    /// machine's, or four fifths of the control group's limit]
+    /// Memory of the node with its SQL processes, such as 4GiB; it may take a quarter more [default:
+    /// four fifths of the machine's, or of the control group's limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     memory: Option<u64>,
     /// Time to write the journal's entries to the object store at shutdown; with --join, as much again to leave

@@ -73,8 +73,8 @@ pub(crate) struct ProxyArgs {
     /// Keep plain writes that failed in this file, for `tako ctl replay`
     #[arg(long, value_name = "FILE")]
     failed_writes: Option<PathBuf>,
-    /// Memory of the proxy with its SQL processes, such as 1GiB; it may take a quarter more [default: the
-    /// machine's, or four fifths of the control group's limit]
+    /// Memory of the proxy with its SQL processes, such as 1GiB; it may take a quarter more [default:
+    /// four fifths of the machine's, or of the control group's limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     memory: Option<u64>,
     /// Keep values from 4 KiB on in this much of that memory. Each read still asks the nodes for the version, so it
