@@ -148,6 +148,10 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
     /// Makes all written bytes and the length durable.
     fn sync_data(&self) -> io::Result<()>;
+    /// Makes the next read of synced bytes come from the device, not from the system's cache.
+    fn drop_cached(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Writes all of `buffer`.
@@ -293,5 +297,10 @@ impl DiskFile for FsFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cached(&self) -> io::Result<()> {
+        Ok(rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?)
     }
 }

@@ -43,6 +43,8 @@ pub enum Call {
     Write,
     /// [`DiskFile::sync_data`]
     SyncData,
+    /// [`DiskFile::drop_cached`]
+    DropCached,
 }
 
 /// The effect on a chosen call.
@@ -356,6 +358,11 @@ impl DiskFile for FaultFile {
         self.inner.allocate(bytes)?;
         faults.record(|| Op::Allocate(self.file, bytes));
         Ok(())
+    }
+
+    fn drop_cached(&self) -> io::Result<()> {
+        self.faults.lock().check(Call::DropCached)?;
+        self.inner.drop_cached()
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {

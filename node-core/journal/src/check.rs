@@ -54,6 +54,8 @@ impl Journal {
 fn read_whole(handle: &dyn DiskFile) -> io::Result<Vec<u8>> {
     let length = usize::try_from(handle.len()?).map_err(|_| io::ErrorKind::FileTooLarge)?;
     let mut bytes = vec![0; length];
+    // A good copy in the system's cache would hide damage on the device.
+    handle.drop_cached()?;
     handle.read_at(&mut bytes, 0)?;
     Ok(bytes)
 }

@@ -1,14 +1,17 @@
 //! Tests of torn ends and damage: in every byte of the last group, in every group and in every
 //! file.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use tako_types::{ClusterId, Incarnation, Lsn};
 
 use super::{core, open, options, pend, reason};
 use crate::{
     Disk, Durable, JournalOptions, Recovered,
-    fault::MemDisk,
+    fault::{Call, FaultDisk, MemDisk},
     files::path_of,
     format::{FileHeader, GroupHeader, GroupKind},
     parse::{Parsed, parse},
@@ -288,6 +291,14 @@ async fn while_it_runs_a_flipped_bit_in_any_complete_file_is_found_and_the_other
     }
     // A trimmed file is not read.
     assert_eq!(journal.check_file(files[0] + 1_000).expect("nothing is read"), None);
+}
+
+#[tokio::test]
+async fn a_check_reads_the_device_and_not_the_systems_cache() {
+    let disk = FaultDisk::new(Arc::new(written(20).0));
+    let (journal, ..) = open(options(Path::new(DIR)), &disk);
+    journal.check_file(journal.complete_files()[0]).expect("read").expect("there");
+    assert_eq!(disk.count(Call::DropCached), 1);
 }
 
 #[tokio::test]
