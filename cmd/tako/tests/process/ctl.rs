@@ -287,6 +287,17 @@ fn the_replacement_of_a_running_node_warns_and_its_hint_undoes_it() {
 }
 
 #[test]
+fn the_replacement_of_a_running_node_is_refused_while_another_one_is_down() {
+    let cluster = started();
+    cluster.kill("n3");
+    let place = format!("127.0.0.1:{}:{}", free_port(), free_port());
+    let (code, said) = cluster.order(&["ctl", "replace", "--no-wait", "n2", &place]);
+    assert!(code != Some(0) && said.contains("Did you mean n3?"), "{said}");
+    must_put(cluster.proxy, "after", "value");
+    cluster.must_order(&["ctl", "replace", "--no-wait", "n3", &place]);
+}
+
+#[test]
 fn a_cluster_without_a_coordinator_serves_and_is_reconfigured_from_a_new_one() {
     let mut cluster = started();
     cluster.kill("c1");

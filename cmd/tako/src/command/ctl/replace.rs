@@ -8,10 +8,13 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
-use tako_coordinator::{FOREIGN, cluster_of, is_foreign};
+use tako_coordinator::{FOREIGN, Standings, Verdict, cluster_of, is_foreign, verdict};
 use tako_data::quoted;
 use tako_flatbuf::NodeState;
-use tako_types::{NodeId, config::Published};
+use tako_types::{
+    NodeId,
+    config::{NodeConfig, Published},
+};
 use tokio::time::sleep;
 
 use super::{
@@ -77,8 +80,14 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
     }
     let config = checked(moved(&in_force.config, &node, &args.place)?)?;
     let address = rpc_address(&args.place);
-    let warning =
-        running_warning(&args.common.coordinators, &coordinators, in_force, &node, &address).await;
+    let mut warning = None;
+    if let Some(old) = in_force.node(&node).filter(|it| it.rpc_address().to_string() != address) {
+        let standings = coordinators.nodes().standings(in_force).await;
+        if standings.contains_key(&node) {
+            refuse_an_outage(in_force, &standings, &node)?;
+            warning = Some(running_warning(&args.common.coordinators, old, &address));
+        }
+    }
     let status = coordinators.order(&view, &config).await?;
     let nodes = config.active_deployment().buckets.iter().flat_map(|bucket| &bucket.nodes);
     let http = nodes.filter(|it| it.id == node).find_map(|it| it.http_address());
@@ -104,16 +113,27 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The warning for a node that still runs at another address. Its id may be a typo, so this names the way back.
-async fn running_warning(
-    given: &CoordinatorsArgs,
-    coordinators: &Coordinators,
+/// Refuses to take a running node away that is needed because another one is down. Its id is probably a typo.
+fn refuse_an_outage(
     in_force: &Published,
+    standings: &Standings,
     id: &NodeId,
-    address: &str,
-) -> Option<String> {
-    let node = in_force.node(id).filter(|node| node.rpc_address().to_string() != address)?;
-    coordinators.nodes().standings(in_force).await.get(id)?;
+) -> Result<(), Failure> {
+    let down = in_force.nodes().find(|it| !standings.contains_key(&it.id));
+    let Verdict { against, .. } = verdict(in_force, standings, &[id.clone()].into());
+    match down.zip(against.first()) {
+        None => Ok(()),
+        Some((down, why)) => Err(conflict(format!(
+            "{id} still runs, and the cluster needs it: {why}. Did you mean {}? To replace {id} anyway, stop it \
+             first",
+            down.id
+        ))),
+    }
+}
+
+/// The warning for a node that still runs at another address. Its id may be a typo, so this names the way back.
+fn running_warning(given: &CoordinatorsArgs, node: &NodeConfig, address: &str) -> String {
+    let id = &node.id;
     let mut text = format!(
         "{id} still runs at {}, but the cluster lacks it until it answers at {address}",
         node.rpc_address()
@@ -124,7 +144,7 @@ async fn running_warning(
             + &option("token-file", given.ask.token_file.as_ref());
         text += &format!(". To undo this: tako ctl replace {id} {place}{options}");
     }
-    Some(text)
+    text
 }
 
 fn word(state: NodeState) -> &'static str {
