@@ -92,6 +92,18 @@ async fn a_segment_is_provisioned_written_read_promoted_released_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_upload_of_an_edited_copy_does_not_release_a_database() {
+    let place = Place::one().await;
+    manage(&place, "POST", "/provision", r#"{"segment": "s"}"#).await;
+    let version = place.get("/segments/s").await;
+    let condition = format!("If-Match: {}\r\n", version.header("etag").expect("a version"));
+    for (headers, status) in [(condition.as_str(), 400), ("", 204)] {
+        assert!(place.ask("PUT", "/segments/s", headers, b"").await.status < 300);
+        assert_eq!(manage(&place, "DELETE", "/segment/s", "").await.status, status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_url_from_the_manager_writes_to_the_segment_that_was_provisioned() {
     let place = Place::one().await;
     let ids = ["r&d", "c++", "x#1", "a b", "100%", "%41", "a?b=c", "größe/7"];

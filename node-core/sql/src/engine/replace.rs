@@ -182,7 +182,7 @@ impl Engine {
             HeadChange::Replace(expected, _) if !expected.holds(live) => {
                 return Err(SegmentError::Exists);
             }
-            HeadChange::Replace(_, cause) => {
+            HeadChange::Replace(expected, cause) => {
                 let head = new.cloned().unwrap_or_default();
                 let now = client.clock().now_micros();
                 if !head.parts.iter().all(|part| is_usable(part.micros, now, &self.resources.sizes))
@@ -192,7 +192,9 @@ impl Engine {
                     ));
                 }
                 let cause = Cause::from_number(*cause);
-                let is_provisioned = old.is_provisioned && cause != Cause::Upload;
+                // An upload that names the version which it replaces is an edit of this database, not a new one.
+                let is_new = cause == Cause::Upload && !matches!(expected, Expected::OneOf(_));
+                let is_provisioned = old.is_provisioned && !is_new;
                 (SegmentHead { file: file_after(&old), is_provisioned, ..head }, cause)
             }
             HeadChange::Delete if history_window(client).is_some() => {
