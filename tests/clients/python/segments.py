@@ -69,6 +69,29 @@ class Segments(unittest.TestCase):
                 connection.execute("INSERT INTO t VALUES (1)")
             server.shutdown()
 
+    def test_a_lone_begin_and_a_rollback_of_the_schema_warn(self):
+        connection = tako_sql.connect(ADDRESS, "warnings")
+        with warnings.catch_warnings(action="error"):
+            connection.execute("BEGIN; CREATE TABLE t (x); COMMIT")
+            connection.commit()
+            connection.execute("SELECT 'drop'")
+            connection.rollback()
+        self.assertWarnsRegex(UserWarning, "does not group", connection.execute, "begin immediate;")
+        connection.execute("DROP TABLE t")
+        self.assertWarnsRegex(UserWarning, "committed already", connection.rollback)
+
+    def test_a_repeated_script_whose_answer_was_not_kept_does_not_count_as_unchanged(self):
+        connection = tako_sql.connect(ADDRESS, "long-answer")
+        connection.execute("CREATE TABLE t (x)")
+        exchange = connection._link.exchange
+        # Each request goes out twice, as if its first answer were lost.
+        connection._link.exchange = lambda *request: [exchange(*request) for _ in range(2)][1]
+        cursor = connection.execute("INSERT INTO t VALUES (zeroblob(100000)) RETURNING x")
+        self.assertEqual(cursor.rowcount, -1)
+        self.assertRaisesRegex(tako_sql.ProgrammingError, "was committed", cursor.fetchall)
+        self.assertRaises(tako_sql.NotSupportedError, connection.rollback)
+        self.assertEqual(connection.execute("SELECT count(*) FROM t").fetchall(), [(1,)])
+
     def test_pandas_writes_and_reads_one_segment_and_reads_many(self):
         frame = pandas.DataFrame({"title": ["Dune", "Emma"], "price": [9.5, None], "sold": [3, 4]})
         for name in ("frame-1", "frame-2"):

@@ -13,9 +13,11 @@ import itertools
 import json
 import math
 import numbers
+import re
 import time
 import urllib.parse
 import uuid
+import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -53,6 +55,10 @@ Row = tuple[Any, ...]
 Parameters = Sequence[Any] | Mapping[str, Any]
 
 _ERRORS = {400: ProgrammingError, 409: IntegrityError, 413: DataError, 500: InternalError}
+_COMMITTED = "the changes are committed already; send a transaction as one script"
+_LONE_BEGIN = "BEGIN alone does not group the next calls; send a transaction as one script, or use tako_sql.db"
+_NO_QUERY = "there are no rows to fetch; execute a query first"
+_ROWS_LOST = "the script was committed, but its answer was lost, and was too long for the server to keep"
 
 Date, Time, Timestamp, Binary = datetime.date, datetime.time, datetime.datetime, bytes
 DateFromTicks, TimestampFromTicks = Date.fromtimestamp, Timestamp.fromtimestamp
@@ -92,7 +98,7 @@ class Connection:
         self._path = f"{self._link.address.path.rstrip('/')}/sql/{_escaped(segment or '')}?{query}"
         self.foreign_keys = foreign_keys
         self._copied_tables: set[str] = set()
-        self._has_written = False
+        self._has_written = self._has_changed_schema = False
         self._is_closed = False
 
     def cursor(self) -> Cursor:
@@ -107,13 +113,19 @@ class Connection:
     def commit(self) -> None:
         """Sends nothing, because each script is committed already."""
         self._check_open()
-        self._has_written = False
+        self._has_written = self._has_changed_schema = False
 
     def rollback(self) -> None:
-        """Fails if rows were changed since the last `commit`, because they stay changed."""
-        has_written, self._has_written = self._has_written, False
+        """Fails if rows were changed since the last `commit`, because they stay changed.
+
+        After a change of the schema alone, it only warns, because earlier releases allowed that.
+        """
+        has_written, has_changed_schema = self._has_written, self._has_changed_schema
+        self._has_written = self._has_changed_schema = False
         if has_written:
-            raise NotSupportedError("the changes are committed already; send a transaction as one script")
+            raise NotSupportedError(_COMMITTED)
+        if has_changed_schema:
+            warnings.warn(_COMMITTED, stacklevel=2)
 
     def close(self) -> None:
         """Closes the connection for good."""
@@ -133,6 +145,10 @@ class Connection:
         is_rebuild = effect.dropped in self._copied_tables
         options = "" if self.foreign_keys and not is_rebuild else "&foreign_keys=off"
         answer = {} if effect.only_sets else self._send(script, self._path + options)
+        verbs = _verbs(script["sql"])
+        self._has_changed_schema |= not {"create", "alter", "drop"}.isdisjoint(verbs)
+        if verbs == ["begin"]:
+            warnings.warn(_LONE_BEGIN, stacklevel=3)
         self._copied_tables = (effect.copied or self._copied_tables) - {effect.dropped}
         if effect.setting is not None:
             self.foreign_keys = effect.setting
@@ -156,7 +172,9 @@ class Connection:
                 except ValueError:
                     status, answer = 502, {"detail": f"outcome unknown: the answer ({status}) is not Tako's"}
                 if status == 200:
-                    self._has_written |= answer.get("changes", 0) > 0
+                    # The empty answer says that an earlier attempt was committed, and its answer was too long to keep.
+                    answer = answer if text else {"changes": -1}
+                    self._has_written |= answer.get("changes", 0) != 0
                     return answer
                 reason = answer.get("detail", f"status {status}")
                 if status not in (429, 502, 503):
@@ -180,13 +198,14 @@ class Cursor:
         self.rowcount = -1
         self.lastrowid: int | None = None
         self._rows: Iterator[Row] = iter(())
+        self._why_no_rows = _NO_QUERY
         self._is_closed = False
 
     def execute(self, sql: str, parameters: Parameters = (), *, reduce: str | None = None) -> Cursor:
         """Runs one or more statements. On many databases, `reduce` then runs on the table `results`."""
         if self._is_closed:
             raise InterfaceError("the cursor is closed")
-        self.description, self.rowcount = None, -1
+        self.description, self.rowcount, self._why_no_rows = None, -1, _NO_QUERY
         script: dict[str, Any] = {"sql": sql} if reduce is None else {"sql": sql, "reduce": reduce}
         if isinstance(parameters, Mapping):
             script["params"] = {name: _encoded(value) for name, value in parameters.items()}
@@ -201,6 +220,8 @@ class Cursor:
                 for at, name in enumerate(answer["columns"])
             ]
         self.rowcount = answer.get("changes") or len(rows)
+        if self.rowcount < 0:
+            self._why_no_rows = _ROWS_LOST
         self.lastrowid = answer.get("last_insert_rowid")
         self._rows = iter(rows)
         return self
@@ -219,7 +240,7 @@ class Cursor:
 
     def __iter__(self) -> Iterator[Row]:
         if self.description is None:
-            raise ProgrammingError("there are no rows to fetch; execute a query first")
+            raise ProgrammingError(self._why_no_rows)
         return self._rows
 
     def fetchone(self) -> Row | None:
@@ -243,6 +264,14 @@ class Cursor:
     def close(self) -> None:
         """Drops the remaining rows."""
         self._is_closed, self.description, self._rows = True, None, iter(())
+
+
+def _verbs(sql: str) -> list[str]:
+    """The first word of each statement, in small letters. A script that has no word of interest gives none."""
+    if not re.search(r"\b(begin|create|alter|drop)\b", sql, re.IGNORECASE):
+        return []
+    statements = itertools.groupby(_tokens.tokens(sql), ";".__eq__)
+    return [next(words).lower() for is_end, words in statements if not is_end]
 
 
 def _escaped(text: str) -> str:

@@ -6,6 +6,7 @@ import sys
 import threading
 import unittest
 import zoneinfo
+from unittest import mock
 
 import django
 from django.conf import settings
@@ -210,6 +211,18 @@ class Backend(unittest.TestCase):
         for action in (threading.Thread.start, threading.Thread.join):
             list(map(action, threads))
         self.assertEqual(Group.objects.get(id=group.id).name, "20")
+
+    def test_an_existing_test_database_is_deleted_only_with_consent(self):
+        creation = connections["default"].creation
+        with mock.patch("builtins.input", side_effect=["no", "yes"]) as asked:
+            name = creation._create_test_db(0, autoclobber=False)
+            with creation._connect(name) as kept:
+                kept.execute("CREATE TABLE kept (x)")
+                kept.commit()
+            self.assertRaises(SystemExit, creation._create_test_db, 0, autoclobber=False)
+            self.assertTrue(creation._has_tables(name))
+            creation._create_test_db(0, autoclobber=False)
+        self.assertEqual((asked.call_count, creation._has_tables(name)), (2, False))
 
     def test_the_shell_gets_the_authority(self):
         default = connections["default"]

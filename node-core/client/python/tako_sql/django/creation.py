@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 
 from django.db.backends.base.creation import BaseDatabaseCreation
 
@@ -15,8 +16,17 @@ class DatabaseCreation(BaseDatabaseCreation):
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
         name: str = self._get_test_db_name()  # type: ignore[attr-defined]
         if not keepdb:
+            if not autoclobber and self._has_tables(name):
+                question = f"Type 'yes' to delete the test database '{name}', or 'no' to cancel: "
+                if input(question) != "yes":
+                    self.log("Tests cancelled.")
+                    sys.exit(1)
             self._destroy_test_db(name, verbosity)
         return name
+
+    def _has_tables(self, name: str) -> bool:
+        with self._connect(name) as connection:
+            return bool(connection._ask("SELECT 1 FROM sqlite_schema LIMIT 1"))
 
     def _clone_test_db(self, suffix: str, verbosity: int, keepdb: bool = False) -> None:
         name = self.get_test_db_clone_settings(suffix)["NAME"]
