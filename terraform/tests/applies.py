@@ -93,12 +93,16 @@ def minimal(account: Account, work: Path) -> None:
     tofu.edit("main.tf", "  buckets = {", '  deployment = "cluster-2"\n  buckets = {')
     expect("growing adds a node, and touches nothing else", tofu.apply(), new_nodes("n4"))
 
+    tofu.edit("main.tf", 'b3 = { instance_type = "m6gd.medium"', 'b3 = { instance_type = "m6gd.large"')
+    expect("another instance type restarts no node", tofu.apply(), {})
+
     old = account.instances()["tako-try-n3"]
     replaced = tofu.apply('-replace=module.tako.module.nodes.aws_instance.node["n3"]')
     new = account.instances()["tako-try-n3"]
     expect("replacing a node touches nothing else", list(replaced), ['nodes.aws_instance.node["n3"]'])
     same = [old[it] == new[it] for it in ("InstanceId", "PrivateIpAddress")]
     expect("the new instance has the old address", same, [False, True])
+    expect("the new instance has the new type", new["InstanceType"], "m6gd.large")
 
     change_release(account, tofu, OLD_SUM, NEW_SUM)
     change_release(account, tofu, NEW_SUM, OLD_SUM)

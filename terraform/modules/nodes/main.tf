@@ -78,9 +78,9 @@ resource "aws_instance" "node" {
   }
 
   lifecycle {
-    # A new release or image must not replace all nodes at once. It takes effect when an operator
-    # replaces the nodes one after the other (docs/operating/terraform.md).
-    ignore_changes = [ami, user_data, user_data_base64]
+    # A new release, image or instance type must not replace or restart all nodes at once. It takes effect
+    # when an operator replaces the nodes one after the other (docs/operating/terraform.md).
+    ignore_changes = [ami, instance_type, user_data, user_data_base64]
   }
 }
 
