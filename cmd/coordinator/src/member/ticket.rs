@@ -99,6 +99,21 @@ impl Ticket {
         ids.filter_map(|id| Some((self.data_of(&id), self.cluster_of(&id)?))).collect()
     }
 
+    /// For a slot without a ticket: the other nodes of this folder, with their RPC ports. An operator who has changed,
+    /// added or removed `--rpc-port` may have meant one of them. Nodes without that option find their slots anyway.
+    #[must_use]
+    pub fn others_by_port(&self) -> Vec<(NodeId, Option<u16>)> {
+        if self.saved().is_some() {
+            return Vec::new();
+        }
+        let port_of = |slot: &Path| slot.file_name()?.to_str()?.strip_prefix("port-")?.parse().ok();
+        let slots = self.var.join("join");
+        let names = self.disk.list(&slots).unwrap_or_default();
+        let slots = names.iter().map(|name| slots.join(name));
+        let others = slots.filter_map(|slot| Some((self.saved_in(&slot)?.id?, port_of(&slot))));
+        others.filter(|(_, port)| *port != port_of(&self.slot)).collect()
+    }
+
     pub(super) fn save(&self, saved: &Saved) -> io::Result<()> {
         if self.saved().as_ref() == Some(saved) {
             return Ok(());

@@ -98,6 +98,20 @@ fn a_node_that_joined_at_another_node_returns_at_a_new_port_and_keeps_its_coordi
 }
 
 #[test]
+fn a_node_with_another_rpc_port_names_the_one_that_its_folder_has() {
+    let mut cluster = Cluster::started(2);
+    let joined = cluster.join("a");
+    must_have(&cluster, &["j1", "n1", "n2"]);
+    cluster.end_by_hand(joined, Signal::KILL);
+    cluster.arguments = vec!["--rpc-port".to_owned(), free_port().to_string()];
+    cluster.join_at("a", free_port());
+    wait_for("the warning", || {
+        let log = std::fs::read_to_string(cluster.var().join("log/machine-a.log")).ok()?;
+        log.contains("to start j1 instead, leave out --rpc-port").then_some(())
+    });
+}
+
+#[test]
 fn a_proxys_cache_saves_bytes_and_is_never_stale() {
     let cluster = Cluster::started(3);
     let (port, coordinator) = (free_port(), format!("127.0.0.1:{}", cluster.coordinator));

@@ -71,6 +71,13 @@ pub(super) async fn join(
         .map_err(|why| Failure::invalid(format!("--id: {why}")))?;
     let of_disk = |error| Failure::unavailable(format!("folder {}: {error}", var.display()));
     let ticket = Ticket::open(Arc::new(FsDisk), var, *rpc_port).map_err(of_disk)?;
+    for (other, port) in ticket.others_by_port() {
+        let how =
+            port.map_or("leave out --rpc-port".to_owned(), |it| format!("give --rpc-port {it}"));
+        tracing::warn!(
+            "this process joins as a new node, although its folder has {other}; to start {other} instead, {how}"
+        );
+    }
     let before = ticket.machine();
     let found = || join.iter().find_map(|address| address_towards(address));
     let host = advertise.clone().or_else(found).or(before.as_ref().map(|it| it.host.clone()));
