@@ -76,9 +76,23 @@ class Segments(unittest.TestCase):
             connection.commit()
             connection.execute("SELECT 'drop'")
             connection.rollback()
-        self.assertWarnsRegex(UserWarning, "does not group", connection.execute, "begin immediate;")
+        for script in ("begin immediate;", "SAVEPOINT s", "BEGIN; SELECT 1"):
+            self.assertWarnsRegex(UserWarning, "when its call ends", connection.execute, script)
         connection.execute("DROP TABLE t")
         self.assertWarnsRegex(UserWarning, "committed already", connection.rollback)
+
+    def test_nested_blocks_and_autocommit_succeed_but_undo_nothing(self):
+        url, insert = f"tako://{ADDRESS}/nested?schema=default", sqlalchemy.text("INSERT INTO t VALUES (1)")
+        with sqlalchemy.create_engine(url).begin() as connection:
+            connection.exec_driver_sql("CREATE TABLE t (x)")
+            with connection.begin_nested():
+                connection.execute(insert)
+            nested = connection.begin_nested()
+            connection.execute(insert)
+            self.assertRaisesRegex(tako_sql.NotSupportedError, "committed already", nested.rollback)
+        with sqlalchemy.create_engine(url, skip_autocommit_rollback=True).connect() as connection:
+            connection.execute(insert)
+            self.assertEqual(connection.exec_driver_sql("SELECT count(*) FROM t").scalar(), 3)
 
     def test_a_repeated_script_whose_answer_was_not_kept_does_not_count_as_unchanged(self):
         connection = tako_sql.connect(ADDRESS, "long-answer")

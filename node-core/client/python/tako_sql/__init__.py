@@ -56,7 +56,7 @@ Parameters = Sequence[Any] | Mapping[str, Any]
 
 _ERRORS = {400: ProgrammingError, 409: IntegrityError, 413: DataError, 500: InternalError}
 _COMMITTED = "the changes are committed already; send a transaction as one script"
-_LONE_BEGIN = "BEGIN alone does not group the next calls; send a transaction as one script, or use tako_sql.db"
+_LEFT_OPEN = "a transaction is committed when its call ends; send it as one script, or use tako_sql.db"
 _NO_QUERY = "there are no rows to fetch; execute a query first"
 _ROWS_LOST = "the script was committed, but its answer was lost, and was too long for the server to keep"
 
@@ -125,7 +125,7 @@ class Connection:
         if has_written:
             raise NotSupportedError(_COMMITTED)
         if has_changed_schema:
-            warnings.warn(_COMMITTED, stacklevel=2)
+            warnings.warn("CREATE, ALTER and DROP are committed already, if they changed anything", stacklevel=2)
 
     def close(self) -> None:
         """Closes the connection for good."""
@@ -147,8 +147,8 @@ class Connection:
         answer = {} if effect.only_sets else self._send(script, self._path + options)
         verbs = _verbs(script["sql"])
         self._has_changed_schema |= not {"create", "alter", "drop"}.isdisjoint(verbs)
-        if verbs == ["begin"]:
-            warnings.warn(_LONE_BEGIN, stacklevel=3)
+        if verbs[:1] in (["begin"], ["savepoint"]) and {"commit", "end", "release"}.isdisjoint(verbs):
+            warnings.warn(_LEFT_OPEN, stacklevel=3)
         self._copied_tables = (effect.copied or self._copied_tables) - {effect.dropped}
         if effect.setting is not None:
             self.foreign_keys = effect.setting
@@ -268,7 +268,7 @@ class Cursor:
 
 def _verbs(sql: str) -> list[str]:
     """The first word of each statement, in small letters. A script that has no word of interest gives none."""
-    if not re.search(r"\b(begin|create|alter|drop)\b", sql, re.IGNORECASE):
+    if not re.search(r"\b(begin|savepoint|create|alter|drop)\b", sql, re.IGNORECASE):
         return []
     statements = itertools.groupby(_tokens.tokens(sql), ";".__eq__)
     return [next(words).lower() for is_end, words in statements if not is_end]

@@ -47,6 +47,18 @@ class TakoDialect(SQLiteDialect):
     def set_isolation_level(self, dbapi_connection: Any, level: IsolationLevel) -> None:
         """Does nothing, because there is only one level."""
 
+    def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
+        return True
+
+    def do_savepoint(self, connection: Any, name: str) -> None:
+        """Sends nothing, because a savepoint would end with its call."""
+
+    def do_release_savepoint(self, connection: Any, name: str) -> None:
+        """Sends nothing, because the statements are committed already."""
+
+    def do_rollback_to_savepoint(self, connection: Any, name: str) -> None:
+        self.do_rollback(connection.connection)
+
     def get_table_names(self, connection: Any, schema: str | None = None, *more: Any, **options: Any) -> Any:
         names = super().get_table_names(connection, schema, *more, **options)
         return [name for name in names if name != "tako_requests"]
