@@ -94,7 +94,7 @@ def minimal(account: Account, work: Path) -> None:
     expect("growing adds a node, and touches nothing else", tofu.apply(), new_nodes("n4"))
 
     tofu.edit("main.tf", 'b3 = { instance_type = "m6gd.medium"', 'b3 = { instance_type = "m6gd.large"')
-    expect("another instance type restarts no node", tofu.apply(), {})
+    expect("another instance type restarts no node", tofu.apply(), {"outputs": "will change"})
 
     old = account.instances()["tako-try-n3"]
     replaced = tofu.apply('-replace=module.tako.module.nodes.aws_instance.node["n3"]')
