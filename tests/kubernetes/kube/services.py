@@ -6,6 +6,7 @@ import socket
 import threading
 from collections.abc import Callable
 
+from machines.cluster import say
 from machines.network import SWITCH, ip
 
 from kube.control_plane import ControlPlane
@@ -55,7 +56,7 @@ class Services:
             own = [it for it in slices if any(by["uid"] == uid for by in it["metadata"].get("ownerReferences", []))]
             for port in spec["ports"]:
                 place = (spec["clusterIP"], port["port"])
-                is_new = place not in self.targets
+                is_new, had_pods = place not in self.targets, bool(self.targets.get(place))
                 self.targets[place] = [
                     (endpoint["addresses"][0], target["port"])
                     for it in own
@@ -63,6 +64,8 @@ class Services:
                     for endpoint in it["endpoints"] or []
                     if target["name"] == port["name"] and endpoint["conditions"]["ready"]
                 ]
+                if had_pods and not self.targets[place]:
+                    say(f"the Service {service['metadata']['name']} has no ready pod, and closes new connections")
                 if is_new:
                     ip(f"address replace {place[0]}/32 dev {SWITCH}")
                     arguments = (socket.create_server(place), lambda place=place: self.targets[place])

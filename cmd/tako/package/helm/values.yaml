@@ -92,6 +92,8 @@ zoneLabel: topology.kubernetes.io/zone
 listen: 0.0.0.0
 # Longest time for a change of settings or nodes. Keep it below helm's --timeout, or helm shows no cause.
 applyTimeout: 4m
+# A pod is not ready after three probes in a row that take longer. Raise it if kubelet itself is slow.
+readinessTimeoutSeconds: 2
 
 # For nodes, proxies and coordinators, in the form of Kubernetes.
 podLabels: {}

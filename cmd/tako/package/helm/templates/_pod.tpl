@@ -133,7 +133,7 @@ spec:
       readinessProbe:
         httpGet: {path: /readyz, port: probes}
         periodSeconds: 2
-        timeoutSeconds: 2
+        timeoutSeconds: {{ int $all.readinessTimeoutSeconds }}
       resources: {{ toJson .values.resources }}
       volumeMounts:
         - {name: data, mountPath: /var/lib/tako}
