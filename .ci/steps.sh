@@ -1,9 +1,13 @@
 # shellcheck shell=bash disable=SC2034  # sourced by .ci/run, which reads these arrays
 # The steps of .ci/run, in their order. A step's kind says when it runs:
 #
-#   always       in every run
-#   background   in every run, beside the steps that follow, but after the background step before it
-#   seldom       only with --all. With these, a new machine would come too near the gate's limit of 90 minutes
+#   always   in every run
+#   paired   in every run, beside the next step
+#   spare    in every run, in the processor time that the others leave, and after the spare step before it
+#   seldom   only with --all. With these, a new machine would come too near the gate's limit of 90 minutes
+
+# After this many seconds, a run without arguments stops its spare steps, and names those that have not finished.
+spare_until=$((85 * 60))
 
 step() { # KIND NAME ABOUT
     steps+=("$2")
@@ -14,7 +18,6 @@ step() { # KIND NAME ABOUT
 # Runs `cargo test` with these arguments. It always names the whole workspace, because a single package would
 # need its dependencies built again with other features.
 run_tests() {
-    yield_background
     # Most tests spend their time waiting, so more threads than cores are useful. A test that hangs fails the
     # gate in time. The output names it: "has been running for over 60 seconds".
     RUST_TEST_THREADS=4 timeout --verbose --kill-after 10 30m cargo test --workspace "$@"
@@ -76,6 +79,9 @@ build_simulator() {
 step always format 'Rust code is formatted by rustfmt'
 step_format() { cargo fmt --all --check; }
 
+step always gate 'the gate orders, judges and stops its steps as it should'
+step_gate() { tests/gate/run; }
+
 step always rules 'each edit of tests/rules still matches the source code'
 step_rules() { tests/rules/run --check; }
 
@@ -96,7 +102,7 @@ step_client() {
     ! grep -E '^(slatedb|object_store|libsqlite3-sys|tako-journal) ' <<< "$crates"
 }
 
-step background simulator 'the optimized simulator builds'
+step spare simulator 'the optimized simulator builds'
 step_simulator() { build_simulator; }
 
 step always scripts 'scripts pass their linters, and compose files name images that exist'
@@ -105,7 +111,8 @@ step_scripts() {
     examples/minio/check
 }
 
-step always servers 'an S3 server, and clients of memcached and SQL, for the tests'
+# Most installers use only one core.
+step paired servers 'an S3 server, and clients of memcached and SQL, for the tests'
 step_servers() {
     # Clones share target/tools, so only one of them may install at a time.
     exec 9> target/tools/lock
@@ -129,17 +136,17 @@ step_lints() {
     cargo clippy --workspace --features tako/sim --test '*' -- --deny warnings
 }
 
-# The simulator runs only from here on, when it gets just the processor time that the tests leave.
-step background schedules "the simulator's long tests: exact replays, and schedules with fixed faults"
+# This comes after the builds, because its cargo would hold their lock at the lowest priority.
+step spare schedules "the simulator's long tests: exact replays, and schedules with fixed faults"
 step_schedules() {
     build_simulator
-    # Without --foreground, the tests would leave the process group by which .ci/run slows and stops this step.
+    # Without --foreground, the tests would leave the process group by which .ci/run stops this step.
     TAKO_SIM=$(simulator) timeout --verbose --foreground 60m cargo test --workspace --test runs
 }
 
 # A batch has about two seeds of each scenario. Batches after the first begin only in the gate's first hour, so that
-# the slowest machines stay within its limit too.
-step background simulation 'up to 320 simulated clusters, with seeds derived from the commit'
+# slow machines finish this step too.
+step spare simulation 'up to 320 simulated clusters, with seeds derived from the commit'
 step_simulation() {
     local from=$((16#$(git rev-parse HEAD | cut -c1-8) % 1000000000)) batch=40 all=320 ran=0
     build_simulator
