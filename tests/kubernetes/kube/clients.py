@@ -47,6 +47,9 @@ class Clients:
     def sql(self, connection: http.client.HTTPSConnection, script: str) -> bytes:
         return self.ask(connection, "POST", "/sql/ledger", script)
 
+    def insert(self, connection: http.client.HTTPSConnection, number: int) -> None:
+        self.sql(connection, f"INSERT INTO ledger VALUES ({number})")
+
     def work(self) -> None:
         number = 0
         while not self.is_over.is_set():
@@ -55,7 +58,7 @@ class Clients:
                     for _ in range(REQUESTS_OF_A_CONNECTION):
                         number += 1
                         self.ask(connection, "PUT", f"/values/ledger/{number}", str(number))
-                        self.sql(connection, f"INSERT INTO ledger VALUES ({number})")
+                        self.insert(connection, number)
                         self.written.append(number)
                         found = self.ask(connection, "GET", f"/values/ledger/{self.written[number // 2 % len(self.written)]}")
                         expect(found.isdigit(), True, "an earlier value")
