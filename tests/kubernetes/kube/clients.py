@@ -50,19 +50,22 @@ class Clients:
     def insert(self, connection: http.client.HTTPSConnection, number: int) -> None:
         self.sql(connection, f"INSERT INTO ledger VALUES ({number})")
 
+    def pause_after(self, round_seconds: float) -> float:
+        return PAUSE_SECONDS
+
     def work(self) -> None:
         number = 0
         while not self.is_over.is_set():
             try:
                 with contextlib.closing(self.connect()) as connection:
                     for _ in range(REQUESTS_OF_A_CONNECTION):
-                        number += 1
+                        number, began = number + 1, time.monotonic()
                         self.ask(connection, "PUT", f"/values/ledger/{number}", str(number))
                         self.insert(connection, number)
                         self.written.append(number)
                         found = self.ask(connection, "GET", f"/values/ledger/{self.written[number // 2 % len(self.written)]}")
                         expect(found.isdigit(), True, "an earlier value")
-                        time.sleep(PAUSE_SECONDS)
+                        time.sleep(self.pause_after(time.monotonic() - began))
             except (OSError, http.client.HTTPException, Failure) as error:
                 self.failures.append(f"{time.strftime('%H:%M:%S')} {error!r}")
                 time.sleep(PAUSE_SECONDS)

@@ -29,7 +29,7 @@ def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("tests/kubernetes/run", description="Runs the Helm chart on Kubernetes.")
     parser.add_argument("run", choices=["life", "guest", "shell"], help="README.md explains them")
     parser.add_argument("--tako", type=Path, required=True, help="the program")
-    parser.add_argument("--minutes-max", type=int, default=45, help="the run fails after these; default 45")
+    parser.add_argument("--minutes-max", type=int, default=90, help="the run fails after these; default 90")
     return parser.parse_args()
 
 

@@ -11,18 +11,23 @@ from datetime import UTC, datetime
 from harness.errors import expect
 from harness.web import Refused
 
-from kube.clients import Clients
+from kube.clients import PAUSE_SECONDS, Clients
 from kube.site import Site
 
 PODS = "/api/v1/namespaces/tako/pods"
 SILENT = re.compile(r"outcome unknown: (tako-node-\d+) stopped answering")
 REPEATS_MAX = 5
+PAUSE_SECONDS_MAX = 2
 
 
 class PatientClients(Clients):
     def __init__(self, site: Site) -> None:
         self.api, self.repeats = site.api, 0
         super().__init__(site)
+
+    def pause_after(self, round_seconds: float) -> float:
+        """Pods have priority, so on a slow host a steady load would leave kubelet no time to start one."""
+        return min(max(PAUSE_SECONDS, 4 * round_seconds), PAUSE_SECONDS_MAX)
 
     def insert(self, connection: http.client.HTTPSConnection, number: int) -> None:
         began = datetime.now(UTC)
