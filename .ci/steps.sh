@@ -111,22 +111,22 @@ step_scripts() {
     examples/minio/check
 }
 
-# Most installers use only one core.
-step paired servers 'an S3 server, and clients of memcached and SQL, for the tests'
+# The next step's installers mostly use one core. They stay in the foreground, where sudo can ask for a password.
+step paired build 'the program, all tests and the client programs of earlier releases build'
+step_build() {
+    cargo test --workspace --no-run
+    cargo test --workspace --no-run --test '*'
+    # Otherwise the first fsyncs of the tests, which have deadlines, wait behind gigabytes of writes.
+    sync
+}
+
+step always servers 'an S3 server, and clients of memcached and SQL, for the tests'
 step_servers() {
     # Clones share target/tools, so only one of them may install at a time.
     exec 9> target/tools/lock
     flock 9
     python_tool moto moto_server 'moto[server]==5.2.5'
     tests/clients/install
-}
-
-step always build 'the program, all tests and the client programs of earlier releases build'
-step_build() {
-    cargo test --workspace --no-run
-    cargo test --workspace --no-run --test '*'
-    # Otherwise the first fsyncs of the tests, which have deadlines, wait behind gigabytes of writes.
-    sync
 }
 
 step always lints 'clippy finds nothing, in tests either'
