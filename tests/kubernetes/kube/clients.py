@@ -47,6 +47,9 @@ class Clients:
     def sql(self, connection: http.client.HTTPSConnection, script: str) -> bytes:
         return self.ask(connection, "POST", "/sql/ledger", script)
 
+    def insert(self, connection: http.client.HTTPSConnection, number: int) -> None:
+        self.sql(connection, f"INSERT INTO ledger VALUES ({number})")
+
     def pause_after(self, round_seconds: float) -> float:
         return PAUSE_SECONDS
 
@@ -58,7 +61,7 @@ class Clients:
                     for _ in range(REQUESTS_OF_A_CONNECTION):
                         number, began = number + 1, time.monotonic()
                         self.ask(connection, "PUT", f"/values/ledger/{number}", str(number))
-                        self.sql(connection, f"INSERT INTO ledger VALUES ({number})")
+                        self.insert(connection, number)
                         self.written.append(number)
                         found = self.ask(connection, "GET", f"/values/ledger/{self.written[number // 2 % len(self.written)]}")
                         expect(found.isdigit(), True, "an earlier value")

@@ -18,8 +18,8 @@ from machines.guest import SECONDS_MAX, Guest
 from machines.image import Image, image, install_tools
 
 from kube import volumes
-from kube.clients import PAUSE_SECONDS, Clients
 from kube.control_plane import TOOLS
+from kube.patient_clients import PatientClients
 from kube.services import Services
 from kube.site import IMAGE, PAGE, VERSION, Site
 
@@ -53,15 +53,6 @@ KUBELET = {
     "localStorageCapacityIsolation": False,
     "runtimeRequestTimeout": "10m",
 }
-
-
-class PacedClients(Clients):
-    """Pods have priority, so on a slow host a steady load would leave kubelet no time to start one."""
-
-    PAUSE_SECONDS_MAX = 2
-
-    def pause_after(self, round_seconds: float) -> float:
-        return min(max(PAUSE_SECONDS, 4 * round_seconds), self.PAUSE_SECONDS_MAX)
 
 
 def prepare() -> Image:
@@ -154,13 +145,14 @@ def install(site: Site) -> None:
 
 
 def change(site: Site) -> None:
-    clients, upgrade = PacedClients(site), manual(PAGE, "helm upgrade").strip()
+    clients, upgrade = PatientClients(site), manual(PAGE, "helm upgrade").strip()
     status = manual(PAGE, "kubectl exec").splitlines()[-1] + " --output json"
     for count in (3, 5, 3):
         site.run(f"{upgrade} --set image.tag=next --set settings.history=7d --set nodes.count={count}")
         expect(len(json.loads(site.run(status))["nodes"]), count, "the nodes of the cluster")
         clients.demand_no_failure(f"the upgrade to {count} nodes")
-        say(f"the next image runs on {count} nodes; no request has failed in {len(clients.written)} rounds")
+        rounds = f"{len(clients.written)} rounds have passed, with {clients.repeats} repeats for slow nodes"
+        say(f"the next image runs on {count} nodes; {rounds}")
     images = site.run("kubectl get statefulsets -o jsonpath='{..updatedReplicas} {..image}'").split()
     expect(images, ["2", "3", f"{IMAGE}:next", f"{IMAGE}:next"], "the updated pods")
     site.run(manual(PAGE, "kubectl delete persistentvolumeclaim"))
